@@ -49,6 +49,7 @@ from respraft.services.integrity.consistency_check import ConsistencyCheck
 from respraft.services.integrity.fingerprint_check import FingerprintCheck
 from respraft.services.lag import LagWatch
 from respraft.services.node_reports import Reports, views_by_links
+from respraft.services.peer_tls import PeerTls
 from respraft.services.saving.dumps import Dumps
 from respraft.services.saving.last_save import LastSave
 from respraft.services.saving.save_points import SavePoints
@@ -91,6 +92,7 @@ def of_server(
         keyspace,
         disk_watch_of(node, services.pins),
         LagWatch(node),
+        PeerTls(node, lambda: node.machine.slots),
         reports,
         page,
         *_backups(server, reports),  # They archive the last entries, when all below has stopped.
@@ -123,7 +125,7 @@ def of_server(
 def of_library(services: Services, table: CommandTable) -> tuple[list[Service], ClientPorts | None]:
     """Return the services of a node in a user's program, and its ports for Redis clients if it has any."""
     node = services.node
-    always = [Consensus(node), LagWatch(node), findings_of(services, views_by_links)]
+    always = [Consensus(node), LagWatch(node), PeerTls(node), findings_of(services, views_by_links)]
     if not (node.config.client.listen or node.config.client.unixsocket):
         return always, None
     _, ports, for_clients = serving(services, ClusterGuard(node), table, table)

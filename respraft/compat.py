@@ -293,6 +293,9 @@ class Compat:
         self.parses_keys: Final = level >= 9
         """The checks of ACL rules and slots take the keys of SORT, GEORADIUS* and XREAD* from the command's
         parser (`engine/catalog/earlier_keys.py`)."""
+        self.guards_peers: Final = level >= 9
+        """A peer port follows the TLS of the client port, and a handshake tells of a password
+        (`node/trust.py`)."""
 
     def has_commands_of(self, level: int) -> bool:
         """Tell whether a command exists whose definition names this level."""

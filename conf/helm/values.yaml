@@ -35,7 +35,8 @@ tls:
   secret: ""
   # "off", "optional" or "required". A running cluster must pass through "optional".
   client: "off"
-  peer: "off"
+  # Between pods. Empty: as `client`.
+  peer: ""
   # Clients need a certificate that ca.crt has signed.
   verifyClients: false
 

@@ -25,7 +25,7 @@ from respraft.config.values import address_of
 from respraft.net.certificates import Certificates
 from respraft.net.client import fields_of
 from respraft.net.resolver import RESOLVER, LookupFailed
-from respraft.net.tls import Outgoing
+from respraft.net.tls import Outgoing, ToPeers
 from respraft.node.node import ConsensusNode
 from respraft.peer.failure import OF_ABSENT, cause_of_error
 from respraft.peer.group_link import dial
@@ -204,7 +204,7 @@ class Inquiry:
         handshake = anonymous_handshake(FOR_INQUIRY, secret)
         limits = replace(config.peer, handshake_timeout_ms=dial_ms)
         try:
-            link = await dial(peer, handshake, limits, Outgoing(limits.tls, certificates))
+            link = await dial(peer, handshake, limits, ToPeers(config, certificates))
         except LinkLost:
             raise _NoRoute from None
         try:

@@ -139,6 +139,7 @@ class Cluster:
         """Join the cluster of the members at these client addresses. NOBODY: the cluster chooses the id."""
         if self._joining:
             raise ReplyError("ERR", "this node is joining a cluster already")
+        self._check_tls()
         joining = Joining(self._node, addresses, node_id=node_id, voter=voter)
         self._joining = True
 
@@ -155,6 +156,8 @@ class Cluster:
         """Ask the leader to change the members. `then` makes the reply when it is done."""
         if isinstance(action, MoveMember):
             return self._later(self._move(action, then, identifies=True))
+        if isinstance(action, AddMember):
+            self._check_tls()
         if isinstance(action, AddMember) and self.is_announcing():
             # The new member would wait for this node at its old address, and so block the move for ever.
             raise ReplyError("INPROG", "this node waits until its new addresses are stored. Try again")
@@ -189,6 +192,7 @@ class Cluster:
 
     def invite(self, address: str, node_id: NodeId, *, voter: bool) -> Deferred:
         """Ask the node at the client address `address` to join this cluster."""
+        self._check_tls()
         return self._later(self._invite(address, node_id, voter=voter))
 
     def transfer_leadership(self, to: NodeId) -> Deferred:
@@ -210,6 +214,10 @@ class Cluster:
         """Cancel all requests that are in progress."""
         self._tasks.cancel()
         await asyncio.gather(*self._tasks.running, return_exceptions=True)
+
+    def _check_tls(self) -> None:
+        if refusal := self._node.trust.tls_refusal:
+            raise ReplyError("ERR", f"this node can have no peers: {refusal}")
 
     def _change(self, action: Action, then: Callable[[ChangeDone], Reply]) -> Deferred:
         client = ChangeClient(then)

@@ -33,7 +33,7 @@ from respraft.bootstrap.inquiry import (
 from respraft.config import NO_ADDRESS, Config, ConfigError, parse_address
 from respraft.net.certificates import certificates_of
 from respraft.net.resolver import LookupFailed
-from respraft.net.tls import Outgoing
+from respraft.net.tls import ToPeers
 from respraft.peer.handshake import FOR_IDENTIFICATION
 from respraft.peer.identify import NodeNotFound, identify
 from respraft.raft.configuration import Member
@@ -152,7 +152,7 @@ class _Survey:
             return False
         handshake = anonymous_handshake(FOR_IDENTIFICATION, secret=None)
         peer = self._config.peer
-        tls = Outgoing(peer.tls, self._certificates)
+        tls = ToPeers(self._config, self._certificates)
         short = replace(peer, handshake_timeout_ms=int(ANSWER_S * 500))  # For connecting, and for the answer.
         with contextlib.suppress(NodeNotFound, TimeoutError):
             async with asyncio.timeout(ANSWER_S):

@@ -452,6 +452,10 @@ def _server(arguments: argparse.Namespace) -> int:
         check_data_dir(config)
         certificates = certificates_of(config)
         _refuse_missing_dir(config)
+        if config.implies_peer_tls:
+            from respraft.node.trust import check_new_node
+
+            check_new_node(config, certificates)
         if arguments.check:
             return _check(config, certificates.warnings() if certificates else [])
         check_listeners(config)

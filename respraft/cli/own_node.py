@@ -77,7 +77,7 @@ class OwnNode:
             context.load_verify_locations(
                 cadata=ssl.PEM_HEADER + "".join(chain.partition(ssl.PEM_FOOTER)[:2])
             )
-            if self.config.peer.tls == REQUIRED:
+            if self.config.peer_tls == REQUIRED and tls.ca_file:
                 context.load_verify_locations(self.directory / tls.ca_file)
             if tls.verify_clients:
                 key = self.directory / (tls.key_file or tls.certificate_file)

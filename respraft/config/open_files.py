@@ -74,7 +74,8 @@ class Shares:
         reserved += UNIX_SOCKET_FILES * len(config.client.more_hosts)
         if config.client.sentinel_listen != NO_ADDRESS:  # Its connections count as clients.
             ports.append(config.client)
-        return self.limit - reserved - self.handshakes * sum(each.tls != OFF for each in ports)
+        modes = [each.tls or config.peer_tls for each in ports]
+        return self.limit - reserved - self.handshakes * sum(each != OFF for each in modes)
 
     def more_state(self, config: Config) -> int:
         """Return what the state takes of `clients`, in a node that starts with this configuration.

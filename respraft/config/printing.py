@@ -29,6 +29,9 @@ _EXAMPLES: Final = {
 }
 """What stands in the example in place of a default."""
 
+_FOLLOWING: Final = "peer.tls"
+"""It follows another key unless it is set."""
+
 _HEADER: Final = """\
 # The configuration of a respraft node, with every key. Start the node with
 #
@@ -72,7 +75,7 @@ def example() -> str:
         for name, key in KEYS.items():
             if key.section == section:
                 line = _line(key, _EXAMPLES.get(name, key.field.default))
-                parts.append(f"\n{_comment(name)}{'# ' if name in TIMERS else ''}{line}")
+                parts.append(f"\n{_comment(name)}{'# ' if name in (*TIMERS, _FOLLOWING) else ''}{line}")
     return "".join(parts)
 
 
@@ -84,7 +87,8 @@ def effective(config: Config) -> str:
         parts.append(f"\n[{section}]\n")
         for key in (key for key in KEYS.values() if key.section == section):
             name = key.field.name
-            if config.automatic_timers and str(key) in TIMERS:
+            is_unset = str(key) == _FOLLOWING and not config.peer.tls
+            if is_unset or (config.automatic_timers and str(key) in TIMERS):
                 parts.append(f"# {_line(key, getattr(table, name))}")
             elif not key.is_secret:
                 parts.append(_line(key, getattr(table, name)))

@@ -400,10 +400,10 @@ class PeerConfig:
     """Address for the other nodes, host:port. Default: that in `cluster.members`, or 100 above the client
     port. A single node without `cluster.secret` keeps it on loopback."""
 
-    tls: str = OFF
-    """TLS on this port: "off", "optional" or "required". "optional" also serves connections without TLS, so
-    that a running cluster can change to TLS. With TLS, nodes need certificates
-    that `tls.ca_file` has signed."""
+    tls: str = ""
+    """TLS between nodes: "off", "optional" or "required". Empty: as `client.tls`. "optional" also serves
+    connections without TLS, so that a running cluster can change to TLS. With TLS, nodes need certificates
+    that `tls.ca_file` has signed. Only a written "required" lets them replace `cluster.secret`."""
 
     announce: str = ""
     """Address at which the other nodes reach this port, host:port. Empty: this node's address in
@@ -415,7 +415,7 @@ class PeerConfig:
 
     trust_network: bool = False
     """Listen on an address that other hosts can reach, without `cluster.secret`. Anybody who can reach the
-    port can then read, change and delete all data, and stop the cluster.
+    port, also another user of this host, can then read, change and delete all data, and stop the cluster.
     """
 
     queue_bytes_max: int = limit(64 * MIB, 64 * KIB, 4 * GIB)
@@ -943,6 +943,17 @@ class Config:
             client.announce or (own.client if own else client.advertise or client.listen),
         )
 
+    @property
+    def implies_peer_tls(self) -> bool:
+        """Whether links between nodes need TLS although `peer.tls` is unset (`node/trust.py`)."""
+        is_wanted = self.client.tls == REQUIRED or (self.redis.wants_peer_tls and self.tls.certificate_file)
+        return bool(is_wanted) and not self.peer.tls
+
+    @property
+    def peer_tls(self) -> str:
+        """`peer.tls`, or the mode that it follows."""
+        return REQUIRED if self.implies_peer_tls else self.peer.tls or self.client.tls
+
     def __post_init__(self) -> None:
         check_distinct(", ".join(self.listeners), "address", self.listeners.values())
         member_ids = [member.id for member in self.cluster.members]
@@ -993,13 +1004,13 @@ class Config:
             )
 
     def _check_tls(self) -> None:
-        modes = {"client": self.client.tls, "peer": self.peer.tls, "http": self.http.tls}
+        modes = {"client": self.client.tls, "peer": self.peer.tls or OFF, "http": self.http.tls}
         for section, mode in modes.items():
             if mode not in MODES:
                 raise ConfigError(f"{section}.tls is {mode!r}; it must be one of {', '.join(MODES)}")
             if mode != OFF and not self.tls.certificate_file:
                 raise ConfigError(f"{section}.tls is {mode}, so tls.certificate_file must name a certificate")
-        if self.peer.tls != OFF and not self.tls.ca_file:
+        if modes["peer"] != OFF and not self.tls.ca_file:
             raise ConfigError(
                 f"peer.tls is {self.peer.tls}, so tls.ca_file must name the CA that has signed the "
                 f"certificates of all nodes. Otherwise, anybody could pass for a node"

@@ -54,8 +54,10 @@ from respraft.library.machine import Context, Machine
 from respraft.library.methods import COMMAND_BYTES_MAX, DEFINITIONS, Method, Methods
 from respraft.library.variables import M, P, R
 from respraft.library.waiting import Changes, Interruption, Lead, Watch
+from respraft.net.certificates import certificates_of
 from respraft.node.node import ConsensusNode
 from respraft.node.preflight import exposures, http_exposure
+from respraft.node.trust import check_new_node
 from respraft.raft import ready as raft
 from respraft.raft.configuration import Member as RaftMember
 from respraft.raft.message import NOBODY, Index, NodeId
@@ -171,12 +173,15 @@ class AsyncNode(Generic[M]):
 
         Raises:
             StartRefused: The node must not use this directory. The message says why, and what to do.
-            ConfigError: The first members of a new cluster include a learner.
+            ConfigError: The first members of a new cluster include a learner, or `client_tls` of a new node
+                cannot serve its peers.
             StorageFailed: The directory cannot be opened.
             OSError: An address or the Unix socket is in use or not available.
         """
         if self._node is not None:
             raise RuntimeError("the node is running already")
+        if self._config.implies_peer_tls:
+            await asyncio.to_thread(self._check_tls)
         # Opening continues if the caller cancels `start`. Then the directory must be closed again.
         opening = asyncio.ensure_future(
             asyncio.to_thread(
@@ -221,6 +226,9 @@ class AsyncNode(Generic[M]):
             await self._close(node)
             raise
         self._node, self._home = node, (os.getpid(), asyncio.get_running_loop())
+
+    def _check_tls(self) -> None:
+        check_new_node(self._config, certificates_of(self._config), joins=bool(self._configuration.join))
 
     async def stop(self) -> None:
         """Finish calls in progress, flush the state, compact the log and close all files.

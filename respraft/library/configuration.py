@@ -91,7 +91,12 @@ class Configuration:
     host."""
 
     client_tls: TlsConfig | None = None
-    """The certificate of the client port, which then accepts only TLS."""
+    """The certificate of the client port, which then accepts only TLS. Links between nodes use it too, so in
+    a cluster it needs `ca_file`, and must be valid for serverAuth and clientAuth."""
+
+    peer_tls: str = ""
+    """With "off", links between nodes carry data in clear text despite `client_tls`. With "optional" they
+    may, while a running cluster changes. With "required", a certificate of the CA replaces `secret`."""
 
     client_trust_network: bool = False
     """Serve Redis clients on other hosts without a password."""
@@ -150,7 +155,9 @@ class Configuration:
                 tls=OFF if self.client_tls is None else REQUIRED,
             ),
             peer=PeerConfig(
-                listen=self.peer_listen or (own.peer if own else NO_ADDRESS), trust_network=self.trust_network
+                listen=self.peer_listen or (own.peer if own else NO_ADDRESS),
+                trust_network=self.trust_network,
+                tls=self.peer_tls,
             ),
             http=HttpConfig(listen=NO_ADDRESS),
             cluster=ClusterConfig(

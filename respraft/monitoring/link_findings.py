@@ -18,6 +18,8 @@ _TLS_MODES: Final = "tls_modes"
 _OF_BOTH: Final[dict[str, str]] = {
     Cause.SECRET: "The cluster secrets of {nodes} differ, so they refuse each other. Give all nodes the same "
     "cluster.secret or cluster.secret_file. To add or remove it, use cluster.secret_optional.",
+    Cause.USER: "The processes of {nodes} belong to different users and have a password, so they refuse each "
+    "other. Give all nodes the same cluster.secret, or run them as one user.",
     Cause.CLUSTER_ID: "The cluster ids of {nodes} differ, so they refuse each other. Check cluster.id, and "
     "that no peer address leads to another cluster.",
     Cause.VERSION: "The versions of {nodes} are incompatible, so they refuse each other. RAFT.EVENTS says "

@@ -7,14 +7,30 @@ from respraft.logs import plural
 from respraft.monitoring.link_findings import named
 from respraft.status.findings import Finding, Kind
 from respraft.status.node_view import OVERRIDES, NodeView
-from respraft.status.risks import BACKUPS_STOPPED, KEEPS_ONE, NO_BACKUPS, PLAIN_PEERS, SHARED_CA
+from respraft.status.risks import (
+    BACKUPS_STOPPED,
+    KEEPS_ONE,
+    LACKS_PASSWORD,
+    NO_BACKUPS,
+    PLAIN_PEERS,
+    SHARED_CA,
+)
 
 ROTATION_MS: Final = 3_600_000
 """A change of the password that takes longer counts as forgotten."""
 
 
 def setting_findings(nodes: Sequence[NodeView]) -> Iterator[Finding]:
-    for check in (_overrides, _backups, _shared_ca, _raft_users, _plain_peers, _old_password, _old_logins):
+    for check in (
+        _overrides,
+        _backups,
+        _shared_ca,
+        _raft_users,
+        _plain_peers,
+        _no_password,
+        _old_password,
+        _old_logins,
+    ):
         yield from check(nodes)
 
 
@@ -68,8 +84,18 @@ def _plain_peers(nodes: Sequence[NodeView]) -> Iterator[Finding]:
     if ids := [node.id for node in nodes if PLAIN_PEERS in node.risks]:
         yield Finding(
             Kind.PEERS_WITHOUT_TLS,
-            f"tls-replication and tls-cluster have no effect on {named(ids)}, so traffic between nodes can "
-            "be unencrypted. Set --peer-tls required: see docs/security.md.",
+            f"The links of {named(ids)} to other nodes can carry data in clear text, although client.tls or "
+            "tls-replication asks for TLS. Give the nodes certificates, and leave peer.tls unset: see "
+            "docs/security.md.",
+        )
+
+
+def _no_password(nodes: Sequence[NodeView]) -> Iterator[Finding]:
+    if ids := [node.id for node in nodes if LACKS_PASSWORD in node.risks]:
+        yield Finding(
+            Kind.PASSWORD_MISSING,
+            f"The configuration of {named(ids)} lacks client.requirepass, so clients there need the password "
+            "of another member. Set it on all nodes, or on none.",
         )
 
 

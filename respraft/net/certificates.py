@@ -32,6 +32,7 @@ class _Loaded:
     clients: ssl.SSLContext
     peers: ssl.SSLContext
     outgoing: ssl.SSLContext
+    trial: ssl.SSLContext
     expiries: dict[str, int]
     begins_s: int
 
@@ -49,6 +50,8 @@ class Certificates:
         self._warned_s = -math.inf
         self.refusal = ""
         """Why peers refuse the certificate although it is valid in time, as `watch` has last found."""
+        self.unfitness = self._unfitness()
+        """Why the files cannot serve links between nodes, or "". The period of validity does not count."""
 
     @property
     def expiries(self) -> dict[str, int]:
@@ -72,6 +75,10 @@ class Certificates:
         """Return the context for connections to other nodes."""
         return self._loaded.outgoing
 
+    def trial(self) -> ssl.SSLContext:
+        """Like `outgoing`, with TLS 1.2: only there does the handshake fail if this side is refused."""
+        return self._loaded.trial
+
     def watch(self, *, forced: bool = False) -> None:
         """Read the files if they have changed, or if `forced`. Log the `warnings` from time to time.
 
@@ -85,7 +92,7 @@ class Certificates:
         has_just_expired = any(self._warned_s < each <= now_s for each in self.expiries.values())
         if has_just_expired or now_s >= self._warned_s + REMINDER_S:
             self._warned_s = now_s
-            self.refusal = self._refusal_by_peers()
+            self.refusal, self.unfitness = self._refusal_by_peers(), self._unfitness()
             for warning in self.warnings():
                 _log.warning("%s", warning)
 
@@ -107,16 +114,25 @@ class Certificates:
             )
         return found
 
+    def _unfitness(self) -> str:
+        if not self._config.ca_file:
+            return "tls.ca_file is not set"
+        reason = self._refusal_if_valid()
+        return reason and f"nodes refuse the certificate in {self._config.certificate_file} ({reason})"
+
     def _refusal_by_peers(self) -> str:
+        return self._refusal_if_valid() if self._for_peers and self._config.ca_file else ""
+
+    def _refusal_if_valid(self) -> str:
         loaded = self._loaded
         is_valid = loaded.begins_s <= time.time() < min(loaded.expiries.values(), default=math.inf)
-        return _refusal(loaded) if self._for_peers and self._config.ca_file and is_valid else ""
+        return _refusal(loaded) if is_valid else ""
 
 
 def certificates_of(config: Config) -> Certificates | None:
     """Return the certificates of a node, if it has any. Raises ConfigError."""
     has_some = config.tls.certificate_file
-    return Certificates(config.tls, for_peers=config.peer.tls != OFF) if has_some else None
+    return Certificates(config.tls, for_peers=config.peer.tls not in ("", OFF)) if has_some else None
 
 
 def expiry_text(left_s: float) -> str:
@@ -145,7 +161,9 @@ def _read(config: TlsConfig) -> _Loaded:
     clients = _context(config, ssl.PROTOCOL_TLS_SERVER, verify=config.verify_clients)
     peers = _context(config, ssl.PROTOCOL_TLS_SERVER, verify=True) if config.ca_file else clients
     outgoing = _context(config, ssl.PROTOCOL_TLS_CLIENT, verify=bool(config.ca_file))
-    return _Loaded(clients, peers, outgoing, *_validity(chain, authorities))
+    trial = _context(config, ssl.PROTOCOL_TLS_CLIENT, verify=bool(config.ca_file))
+    trial.maximum_version = ssl.TLSVersion.TLSv1_2
+    return _Loaded(clients, peers, outgoing, trial, *_validity(chain, authorities))
 
 
 def _pem(key: str, name: str, label: bytes) -> bytes:

@@ -13,7 +13,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from respraft.config import OFF, OPTIONAL
+from respraft.config import OFF, OPTIONAL, Config
 from respraft.config.open_files import shares
 from respraft.net.certificates import Certificates, reason_of
 
@@ -43,12 +43,33 @@ class Outgoing:
         self._mode = mode
         self._certificates = certificates
 
+    @property
+    def is_on(self) -> bool:
+        return self._mode != OFF and self._certificates is not None
+
     def ways(self) -> list[ssl.SSLContext | None]:
         """Return the contexts to try, one after the other. None: without TLS."""
         if self._mode == OFF or self._certificates is None:
             return [None]
         context = self._certificates.outgoing()
         return [context, None] if self._mode == OPTIONAL else [context]
+
+
+class ToPeers(Outgoing):
+    """How this node dials peer ports. If `peer.tls` is unset, the handshake judges a link without TLS."""
+
+    def __init__(
+        self, config: Config, certificates: Certificates | None, is_strict: Callable[[], bool] = lambda: False
+    ) -> None:
+        """While TLS is implied and `is_strict`, it does not try without."""
+        super().__init__(config.peer_tls, certificates)
+        self._follows = not config.peer.tls and config.peer_tls != OFF
+        self._is_strict = is_strict
+
+    def ways(self) -> list[ssl.SSLContext | None]:
+        if self._follows and self._certificates is not None and not self._is_strict():
+            return [self._certificates.trial(), None]
+        return super().ways()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -33,6 +33,7 @@ from respraft.config.open_files import shares
 from respraft.config.secrets import SecretFile
 from respraft.net.certificates import certificates_of
 from respraft.net.resolver import NameCheck
+from respraft.net.tls import ToPeers
 from respraft.node.disk_probe import DiskProbes
 from respraft.node.driver import Driver
 from respraft.node.fatal import die_in_doubt, die_of_log, die_of_state
@@ -45,6 +46,7 @@ from respraft.node.rollback_note import RollbackNote
 from respraft.node.snapshots import StateThread
 from respraft.node.startup import check_format, check_state, start_replica
 from respraft.node.status_log import StatusLog
+from respraft.node.trust import PeerTrust
 from respraft.peer.callers import Callers
 from respraft.peer.codec import Codec, PeerProtocolError
 from respraft.peer.group_link import GroupLink
@@ -176,6 +178,9 @@ class ConsensusNode[M: Machine]:
             self.machine = machine(self._store)
             self._buffered = as_buffered(self.machine)
             self.replica = start_replica(config, self.log_store, self.machine)
+            self.trust: Final = PeerTrust(
+                config, self.certificates, self.replica, log_store, self._needs_login
+            )
             self.replica.membership.needs_names = self.needs_names
             self.replica.membership.is_claimed = self._is_claimed
             stored = self.replica.status().applied_configuration
@@ -198,7 +203,9 @@ class ConsensusNode[M: Machine]:
 
         Raises:
             OSError: The address is in use or not available.
+            StartRefused: The node has peers, and its TLS files cannot serve them.
         """
+        self.trust.check_start()
         self._loop = loop = asyncio.get_running_loop()
         self.states = self._new_states()
         self.network = self._new_network()
@@ -240,6 +247,7 @@ class ConsensusNode[M: Machine]:
                 "commands can fail. Stop the node, and move the directory to ext4 or XFS",
                 self.config.node.data_dir,
             )
+        self.trust.save()
         self.driver.start()
         self._observe_disk()
         self._probes.start()
@@ -256,6 +264,7 @@ class ConsensusNode[M: Machine]:
             lambda: self._keep_house(self.replica.status(), self._connected()),
             self._follow_level,
             self._rollback_note.update,
+            self.trust.save,
             self._raise_defect,
         ]
 
@@ -469,6 +478,9 @@ class ConsensusNode[M: Machine]:
 
     # -- Private -------------------------------------------------------------------------------------
 
+    def _needs_login(self) -> bool:
+        return self.needs_login()
+
     def _take_bus_message(self, sender: NodeId, incarnation: int, message: BusMessage) -> None:
         if self.bus is None or not self.replica.membership.heeds(sender, incarnation, message):
             return
@@ -522,6 +534,8 @@ class ConsensusNode[M: Machine]:
             secret=self.config.cluster.secret.encode() or None,
             secret_optional=self.config.cluster.secret_optional,
             certificates=self.certificates,
+            tls=ToPeers(self.config, self.certificates, self.trust.is_strict),
+            guard=self.trust,
         )
 
     def _peer_self(self) -> PeerSelf:
@@ -536,6 +550,7 @@ class ConsensusNode[M: Machine]:
             arithmetic=self._arithmetic,
             held_level=self.config.cluster.feature_level_max,
             client="" if client and is_wildcard(client) else client,
+            has_password=bool(self.config.client.requirepass),
         )
 
     def _new_states(self) -> StateThread:

@@ -204,7 +204,6 @@ def exposures(config: Config) -> list[str]:
                 "to serve others"
             )
             found.append(f"client.{key} = {address}: {others}")
-    has_peers = config.cluster.join or config.cluster.members or config.node.group or config.node.sharded
     if config.cluster.secret and config.cluster.secret_optional:
         found.append(SECRET_OPTIONAL)
     if is_exposed(config.peer.listen) and not config.cluster.secret and config.peer.tls != REQUIRED:
@@ -212,17 +211,6 @@ def exposures(config: Config) -> list[str]:
             f"peer.listen = {config.peer.listen}: peer.trust_network is true, so anybody who can reach this "
             f"port can read, change and delete all data. Set cluster.secret, or use a firewall that lets "
             f"only the other nodes reach the port"
-        )
-    elif (
-        config.redis.has_file
-        and has_login
-        and has_peers
-        and not config.cluster.secret
-        and config.peer.tls != REQUIRED
-    ):
-        found.append(
-            f"peer.listen = {config.peer.listen}: the password does not guard this port from other users of "
-            "this host. Set --cluster-secret-file"
         )
     return found
 

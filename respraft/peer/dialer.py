@@ -288,7 +288,10 @@ async def connect_to_any(
     errors: list[OSError] = []
     addresses = await resolver.resolve(host)
     deadline = loop.time() + timeout_ms / 1000
+    closed = ""
     for numeric, context in product(addresses, tls.ways()):
+        if numeric == closed:
+            continue  # A node that has just started would get a link without TLS.
         try:
             # With TLS, asyncio wants a host name. The certificate need not have it (`Certificates`).
             name = None if context is None else ""
@@ -300,5 +303,6 @@ async def connect_to_any(
             raise
         except OSError as error:
             errors.append(error.with_traceback(None))
+            closed = numeric if isinstance(error, ConnectionRefusedError) else ""
     errors.sort(key=lambda error: isinstance(error, ConnectionRefusedError))
     raise errors.pop(0)  # An error that stays in this frame must have no traceback, or they form a cycle.

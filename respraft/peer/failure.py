@@ -6,7 +6,15 @@ from enum import StrEnum
 from typing import Final
 
 from respraft.net.resolver import LookupFailed
-from respraft.peer.handshake import WRONG_CLUSTER, WRONG_NODE, WRONG_SECRET, WRONG_VERSION, Refusal
+from respraft.peer.handshake import (
+    NEEDS_TLS,
+    WRONG_CLUSTER,
+    WRONG_NODE,
+    WRONG_SECRET,
+    WRONG_USER,
+    WRONG_VERSION,
+    Refusal,
+)
 
 _VALIDITY_ERRORS: Final = (9, 10)
 """The codes of OpenSSL for a certificate that is not valid yet, or has expired."""
@@ -22,6 +30,7 @@ class Cause(StrEnum):
     CLOSED = "closed"  # The connection was accepted, and closed before the end of the handshake.
     NOT_A_NODE = "not_a_node"
     SECRET = "secret"
+    USER = "user"  # With a password and no secret, the nodes run as different users.
     CLUSTER_ID = "cluster_id"
     NODE_ID = "node_id"
     VERSION = "version"
@@ -40,6 +49,8 @@ OF_ABSENT: Final = (Cause.DNS, Cause.NO_ANSWER, Cause.PORT_CLOSED)
 
 _CAUSE_OF_CODE: Final = {
     WRONG_SECRET: Cause.SECRET,
+    WRONG_USER: Cause.USER,
+    NEEDS_TLS: Cause.TLS,
     WRONG_CLUSTER: Cause.CLUSTER_ID,
     WRONG_NODE: Cause.NODE_ID,
     WRONG_VERSION: Cause.VERSION,

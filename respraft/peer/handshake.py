@@ -36,8 +36,8 @@ an attacker who can change network traffic.
 none. As a dialer, it sends its digest as `Proof.offer`, which an acceptor without a secret ignores. If the
 other side shows no digest, it goes on like a node without a secret. A wrong digest is still refused.
 
-**Refusals.** Each side checks the secret, then the cluster id, then the node id, and then asks its
-`Gatekeeper`. The side that refuses logs the reason. It sends the reason only to a *trusted* peer: one that
+**Refusals.** Each side checks the secret, asks its `Guard`, checks the cluster id and the node id, and asks
+its `Gatekeeper`. The side that refuses logs the reason. It sends it only to a *trusted* peer: one that
 has proved the secret or, in a cluster without a secret, one that knows the origin of this cluster
 (`Introduction.origin`). An unknown peer gets an error code and learns nothing about the cluster. The
 acceptor's refusal has a digest too, so that only a node with the secret can tell another node that it was
@@ -54,10 +54,11 @@ import hmac
 import struct
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, Final, Literal
+from typing import Any, Final, Literal, Protocol
 
 import msgspec
 
+from respraft.compat import FEATURE_LEVEL
 from respraft.config import SECRETS_MAX, ConfigError, parse_address
 from respraft.peer.codec import HANDSHAKE, Buffer, Codec, FrameReader, PeerProtocolError, encode_frame
 from respraft.peer.interface import Caller, Introduction, Objection
@@ -75,6 +76,8 @@ WRONG_VERSION: Final = "VERSION"
 WRONG_CLUSTER: Final = "CLUSTER"
 WRONG_NODE: Final = "NODE"
 WRONG_SECRET: Final = "SECRET"
+WRONG_USER: Final = "USER"
+NEEDS_TLS: Final = "TLS"
 NOT_WELCOME: Final = "GATE"
 REMOVED: Final = "REMOVED"
 OLDER_COPY: Final = "COPY"
@@ -90,7 +93,7 @@ FOR_INQUIRY: Final = 4
 """The dialer asks for the status, or to join (`bootstrap/peer_port.py`). From release 0.7.0 on."""
 _OF_ANY_CLUSTER: Final = (FOR_GROUP, FOR_INQUIRY)
 
-ANONYMOUS: Final = Introduction("", NOBODY, 0, 0, empty=False)
+ANONYMOUS: Final = Introduction("", NOBODY, 0, 0, empty=False, level=FEATURE_LEVEL)
 
 _PROLOGUE: Final = struct.Struct("<8sI")
 _OUR_PROLOGUE: Final = _PROLOGUE.pack(MAGIC, PROTOCOL_VERSION)
@@ -107,6 +110,8 @@ _SAME_SECRET: Final = "Set cluster.secret to the same text on every node"
 _STEPS: Final = 'For a running cluster, see "Add or remove the cluster secret" in docs/security.md'
 _TEXT_OF_CODE: Final = {
     WRONG_SECRET: f"the cluster secrets differ. {_SAME_SECRET}",
+    WRONG_USER: "it has a password and runs as another user. Such nodes need a cluster.secret",
+    NEEDS_TLS: "it needs TLS, and this link has none. Compare peer.tls and [tls] of both nodes",
     WRONG_VERSION: "it uses another version of the peer protocol. Run the same release on all nodes",
 }
 _STOP_ALL: Final = (
@@ -166,6 +171,26 @@ class Refusal:
     """True if the peer refuses this node, False if this node refuses the peer."""
 
 
+class Guard(Protocol):
+    """Judges the connection that a handshake runs on, whatever it is for."""
+
+    def meet(self, handshake: Handshake) -> None:
+        """Look at the connection while the other side waits for an answer. Later it may have closed it."""
+        ...
+
+    def vet(self, handshake: Handshake, peer: Introduction | None) -> Refusal | None:
+        """Return why the connection is refused, or None. `peer` is None if that side has refused this one."""
+        ...
+
+    def admit(self, handshake: Handshake, peer: Introduction) -> None:
+        """Note that a peer has passed all checks."""
+        ...
+
+    def is_ready_for_tls(self) -> bool:
+        """Return the current `Introduction.is_ready_for_tls` of this node."""
+        ...
+
+
 _CODEC: Final[Codec[Hello | Challenge | Proof | Welcome | Refused]] = Codec(
     Hello | Challenge | Proof | Welcome | Refused
 )
@@ -218,11 +243,24 @@ class Handshake:
         """What this side tells about itself."""
         self.secret_waived = False
         """This node has a secret, and goes on without it because the peer has none."""
+        self.guard: Guard | None = None
+        """The owner may set it before the first bytes arrive."""
+        self.connection: Any = None
+        """The transport, for the guard."""
+        self.user: int | None = None
+        """The uid at the other end, if the guard has found it."""
+        self.is_local = True
+        """The other end may be on this host."""
         self._secret_optional = secret_optional
         self._check = check
         self._secrets = secret.split(b"\n") if secret else []
         self._prologue = b""
         self._reader = FrameReader(HANDSHAKE_FRAME_BYTES_MAX)
+
+    @property
+    def has_secret(self) -> bool:
+        """Whether the peer has to prove the secret."""
+        return bool(self._secrets)
 
     def start(self) -> bytes:
         """Return the first bytes to send."""
@@ -263,6 +301,20 @@ class Handshake:
         """Store the reason for this node's log, and return the frame for the peer."""
         self.refusal = Refusal(code, text, by_peer=False)
         return _frame(told)
+
+    def _meet(self) -> None:
+        if self.guard is not None:
+            self.guard.meet(self)
+
+    def _vet(self, peer: Introduction | None) -> bytes:
+        """Return the frame that refuses the connection; b"" if the guard has no objection."""
+        refusal = self.guard.vet(self, peer) if self.guard is not None else None
+        return self._refuse(refusal.code, refusal.text, Refused(refusal.code)) if refusal else b""
+
+    def _admit(self, peer: Introduction) -> None:
+        self.peer = peer
+        if self.guard is not None:
+            self.guard.admit(self, peer)
 
     def _trusts(self, peer: Introduction) -> bool:
         """Return whether a peer with the right secret may learn about this cluster."""
@@ -341,9 +393,11 @@ class Dialing(Handshake):
         message = _CODEC.decode(body)
         if isinstance(message, Refused):
             self.refusal = self._on_refused(message)
+            self._vet(None)  # Another user must not be able to tell this node that it was removed.
             return b""
         if isinstance(message, Challenge) and not self._challenge:
             self._challenge = body
+            self._meet()
             digest = self._digest(_DIALER, self._hello, body)
             return _frame(Proof(b"", offer=digest) if self._secret_optional else Proof(digest))
         if isinstance(message, Welcome) and self._challenge:
@@ -366,8 +420,10 @@ class Dialing(Handshake):
         expected = self._digest(_ACCEPTOR, self._hello, self._challenge, bytes(welcome.introduction))
         if text := self._secret_text(peer.node_id, welcome.digest, expected):
             return self._refuse(WRONG_SECRET, text, Refused(WRONG_SECRET))
+        if refused := self._vet(peer):
+            return refused
         if self.purpose in _OF_ANY_CLUSTER:
-            self.peer = peer
+            self._admit(peer)
             return b""
         if text := self._cluster_text(peer):
             return self._refuse_known(WRONG_CLUSTER, text, peer)
@@ -376,7 +432,7 @@ class Dialing(Handshake):
             return self._refuse_known(WRONG_NODE, text, peer)
         if objection := self._check(peer):
             return self._refuse_known(code_of(objection), objection.text, peer)
-        self.peer = peer
+        self._admit(peer)
         return b""
 
     def _refuse_known(self, code: str, text: str, peer: Introduction) -> bytes:
@@ -424,6 +480,7 @@ class Accepting(Handshake):
                 raise PeerProtocolError(f"connection with the unknown purpose {message.purpose}")
             _check_address(message.introduction)
             self._hello = body
+            self._meet()
             self._claimed = message
             self.claimed_id = message.introduction.node_id
             self.purpose = message.purpose
@@ -450,20 +507,22 @@ class Accepting(Handshake):
             return self._refuse(WRONG_SECRET, text, Refused(WRONG_SECRET))
         if self.purpose == FOR_INQUIRY and not self._secrets:
             return self._refuse(WRONG_SECRET, "an inquiry needs the cluster secret", Refused(WRONG_SECRET))
+        if refused := self._vet(peer):
+            return refused
         if self.purpose == FOR_MESSAGES and peer.origin:
             is_proved = bool(self._secrets)
             self.caller = Caller(
                 peer.node_id, peer.cluster_id, peer.origin, peer.address, peer.client, hello.to, is_proved
             )
         if self.purpose in _OF_ANY_CLUSTER:
-            self.own = ANONYMOUS
+            self.own = msgspec.structs.replace(ANONYMOUS, is_ready_for_tls=self.own.is_ready_for_tls)
         elif text := self._cluster_text(peer):
             return self._refuse_known(WRONG_CLUSTER, text, peer)
         elif text := self._node_text(hello):
             return self._refuse_known(WRONG_NODE, text, peer)
         elif objection := self._check(peer):
             return self._refuse_known(code_of(objection), objection.text, peer)
-        self.peer = peer
+        self._admit(peer)
         own = msgspec.msgpack.encode(self.own)
         digest = self._digest(_ACCEPTOR, self._hello, self._challenge, own)
         return _frame(Welcome(introduction=msgspec.Raw(own), digest=digest))

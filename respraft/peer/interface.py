@@ -44,6 +44,8 @@ class Identity:
     """`cluster.feature_level_max`."""
     client: str = ""
     """The client address that it announces."""
+    has_password: bool = False
+    """Its configuration has `client.requirepass`."""
 
 
 class Introduction(msgspec.Struct, array_like=True, frozen=True):
@@ -64,6 +66,8 @@ class Introduction(msgspec.Struct, array_like=True, frozen=True):
     held_level: Count = 0  # `Identity.held_level`.
     client: str = ""  # `Identity.client`.
     committed_address: str = ""  # Its address before a move to `address` that may not be committed.
+    has_password: bool = False  # `Identity.has_password`.
+    is_ready_for_tls: bool = False  # Its files serve peers, and its cluster cannot go back to 0.8.0.
 
 
 @dataclass(frozen=True, slots=True)

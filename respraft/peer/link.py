@@ -167,6 +167,7 @@ class Link(asyncio.Protocol):
             return
         self.remote = str((transport.get_extra_info("peername") or (UNKNOWN_HOST,))[0])
         self.encrypted = transport.get_extra_info("ssl_object") is not None
+        self.handshake.connection = transport
         _set_socket_options(transport.get_extra_info("socket"), self._config)
         loop = asyncio.get_running_loop()
         self._deadline = loop.call_later(self._config.handshake_timeout_ms / 1000, self._on_deadline)

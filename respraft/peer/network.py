@@ -22,6 +22,7 @@ do not respond. All methods are called on the thread of the event loop.
 """
 
 import asyncio
+import contextlib
 import logging
 import random
 import secrets
@@ -29,7 +30,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Final
 
-from respraft.config import OFF, PeerConfig
+from respraft.config import OFF, OPTIONAL, REQUIRED, PeerConfig
 from respraft.config.open_files import shares
 from respraft.net.certificates import Certificates
 from respraft.net.limited_log import LimitedLog
@@ -49,9 +50,10 @@ from respraft.peer.handshake import (
     NONCE_BYTES,
     Accepting,
     Dialing,
+    Guard,
     objection_of,
 )
-from respraft.peer.identify import identify
+from respraft.peer.identify import NodeNotFound, identify
 from respraft.peer.interface import (
     Caller,
     Gatekeeper,
@@ -107,6 +109,8 @@ class PeerNetwork[M: PeerMessage]:
         secret: bytes | None = None,
         secret_optional: bool = False,
         certificates: Certificates | None = None,
+        tls: Outgoing | None = None,
+        guard: Guard | None = None,
         is_stopping: Callable[[], bool] = lambda: False,
     ) -> None:
         """Create a network without peers.
@@ -123,11 +127,14 @@ class PeerNetwork[M: PeerMessage]:
             called: Gets each member of any cluster that has dialled this node, also in vain.
             secret: The cluster secret; None if the cluster has none.
             secret_optional: Whether to accept peers that have no secret.
-            certificates: Needed if `config.tls` is not OFF.
+            certificates: Needed for TLS.
+            tls: How to dial; None: as `config.tls` says.
+            guard: Asked in each handshake.
             is_stopping: Tells whether this node was told to stop.
         """
         self._certificates = certificates
-        self._tls = Outgoing(config.tls, certificates)
+        self._tls = tls or Outgoing(config.tls or OFF, certificates)
+        self._guard = guard
         self._identity = identity
         self._codec = codec
         self._config = config
@@ -165,9 +172,9 @@ class PeerNetwork[M: PeerMessage]:
             OSError: The address is in use or not available.
         """
         tls = None
-        if self._certificates is not None and self._config.tls != OFF:
+        if self._certificates is not None and self._tls.is_on:
             tls = Incoming(
-                mode=self._config.tls,
+                mode=self._config.tls or OPTIONAL,  # The guard decides.
                 context=self._certificates.for_peers,
                 warn=lambda text: self._limited_log.warn(text, "TLS"),
             )
@@ -263,6 +270,13 @@ class PeerNetwork[M: PeerMessage]:
         """
         handshake = self._new_dialing(node_id, FOR_IDENTIFICATION)
         await identify(_split(address), handshake=handshake, config=self._config, tls=self._tls)
+
+    async def probe_tls(self, address: str) -> Introduction | None:
+        """Return what the node at `address` tells other groups, if a handshake with TLS succeeds."""
+        handshake, tls = self._new_dialing(NOBODY, FOR_GROUP), Outgoing(REQUIRED, self._certificates)
+        with contextlib.suppress(NodeNotFound):
+            await identify(_split(address), handshake=handshake, config=self._config, tls=tls)
+        return handshake.peer
 
     async def dial_group(self, address: str) -> GroupLink:
         """Return a link to a node of another group, after its handshake. Raises LinkLost."""
@@ -419,7 +433,7 @@ class PeerNetwork[M: PeerMessage]:
         )
 
     def _new_dialing(self, to: NodeId, purpose: int) -> Dialing:
-        return Dialing(
+        handshake = Dialing(
             own=ANONYMOUS if purpose == FOR_GROUP else self._introduction(),
             to=to,
             check=self._gatekeeper.check,
@@ -428,6 +442,8 @@ class PeerNetwork[M: PeerMessage]:
             secret_optional=self._secret_optional,
             purpose=purpose,
         )
+        handshake.guard = self._guard
+        return handshake
 
     def _serve_snapshot(self, link: ReceivingLink[M]) -> None:
         if self._snapshots is None or self._closed:
@@ -451,6 +467,7 @@ class PeerNetwork[M: PeerMessage]:
             secret=self.secret,
             secret_optional=self._secret_optional,
         )
+        handshake.guard = self._guard
         link = ReceivingLink(
             handshake=handshake,
             owner=self,
@@ -485,6 +502,8 @@ class PeerNetwork[M: PeerMessage]:
             held_level=self._identity.held_level,
             client=self._identity.client,
             committed_address=self._gatekeeper.committed_address(),
+            has_password=self._identity.has_password,
+            is_ready_for_tls=self._guard is not None and self._guard.is_ready_for_tls(),
         )
 
     def _log_unknown_peer(self, link: ReceivingLink[M]) -> None:

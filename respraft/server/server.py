@@ -65,6 +65,7 @@ from respraft.services.saving.persistence import flush_soon
 from respraft.sharding.standing import Standing
 from respraft.status.audit import Audit
 from respraft.status.node_view import NodeView
+from respraft.status.risks import LACKS_PASSWORD
 
 
 class Server(Service):
@@ -246,7 +247,7 @@ class Server(Service):
             hold_blocked=partial(setattr, self.blocked, "holds_direct"),
             announce=switch_master.look,
         )
-        self._peer_passwords = PeerPasswords(self.accounts, bus.sender(PeerPasswords))
+        self._peer_passwords = PeerPasswords(self.accounts, self.node.trust, bus.sender(PeerPasswords))
         bus.receive(self.switchover, self._peer_passwords)
         replica.leading.transfer.on_begin = self._transfer_begins
 
@@ -277,6 +278,7 @@ class Server(Service):
             pause_ms=round(self.pause.remaining_s() * 1000),
             clients_full=not self.clients.room(),
             outdated_logins=len(self.accounts.outdated),
+            risks=(*view.risks, LACKS_PASSWORD) if self.accounts.borrows_password else view.risks,
         )
 
     # -- ServerView ----------------------------------------------------------------------------------

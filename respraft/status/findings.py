@@ -237,6 +237,12 @@ class Kind(Enum):
         "New links would refuse the certificate of a node.",
         "Replace it before you restart a node.",
     )
+    PEER_TLS_UNUSABLE = (
+        Weight.WARNING,
+        Onset.LASTING,
+        "Clients must use TLS, but the certificates cannot protect the links between nodes.",
+        "Give each node a certificate for serverAuth and clientAuth, and set tls.ca_file.",
+    )
     PASSWORD_OUTDATED = (
         Weight.WARNING,
         Onset.LASTING,
@@ -473,8 +479,14 @@ class Kind(Enum):
     PEERS_WITHOUT_TLS = (
         Weight.NOTE,
         Onset.LASTING,
-        "A redis.conf asks for TLS between servers, and the peer port does not require it.",
-        "Set peer.tls: see docs/security.md.",
+        "Clients must use TLS, or a redis.conf asks for it between servers, but peer.tls allows clear text.",
+        "Leave peer.tls unset: see docs/security.md.",
+    )
+    PASSWORD_MISSING = (
+        Weight.NOTE,
+        Onset.PASSING,
+        "A node lacks the password that other members have, and asks its clients for theirs.",
+        "Set client.requirepass on all nodes, or on none.",
     )
     SETTING_OVERRIDDEN = (
         Weight.NOTE,

@@ -274,7 +274,7 @@ def node_status(node: ConsensusNode[Any], host_bytes: int) -> NodeStatus:
         long_commands=tuple(long_commands_of(state)[:LONG_COMMANDS_SHOWN]),
         link_failures=tuple(_link_failure(peer) for peer in peers.values() if peer.cause),
         host_problems=tuple(name for name, found in problems if found),
-        peer_tls=node.config.peer.tls,
+        peer_tls=node.config.peer_tls,
         origin=raft.configuration.origin if raft.configuration is not None else 0,
         ancestors=raft.configuration.ancestors if raft.configuration is not None else (),
         life=replica.identity.nonce,

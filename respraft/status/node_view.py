@@ -157,7 +157,7 @@ class NodeView:
     long_commands: tuple[LongCommand, ...] = ()
     link_failures: tuple[LinkFailure, ...] = ()
     peer_tls: str = ""
-    """The setting `peer.tls`."""
+    """`peer.tls`, or the mode that it follows."""
     origin: int = 0
     """Tells clusters of the same name apart (`Configuration.origin`)."""
     level: int = 0

@@ -64,6 +64,7 @@ class File:
     NEW_CLUSTER = _row("new-cluster.json", CLUSTER)  # The nodes that a restored node still has to add.
     CLUSTER_SEEN = _row("cluster-seen", CLUSTER)  # The cluster exists, so this node must not form it.
     LEARNER = _row("learner.json", CLUSTER)  # The node is a learner, and joins as one after a removal.
+    PEERS = _row("peers.json", CLUSTER)  # The users, passwords and TLS of the peers (`node/trust.py`).
     FOUNDING = _row("founding")  # The node has founded a cluster alone, and still waits for former peers.
 
     # Users.

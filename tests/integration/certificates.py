@@ -4,6 +4,8 @@ from pathlib import Path
 
 import redis
 import trustme
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
 
 from tests.integration.cluster import Cluster, Settings
 from tests.integration.ports import LOOPBACK
@@ -25,6 +27,17 @@ class Files:
         issued = (authority or self.authority).issue_cert(LOOPBACK, "localhost", **options)
         issued.private_key_pem.write_to_path(self.key)
         self.certificate.write_bytes(b"".join(pem.bytes() for pem in issued.cert_chain_pems))
+
+    def issue_for_servers(self) -> None:
+        """Take clientAuth out of the certificate, as public CAs do."""
+        old = x509.load_pem_x509_certificate(self.certificate.read_bytes())
+        times = old.not_valid_before_utc, old.not_valid_after_utc
+        new = x509.CertificateBuilder(old.issuer, old.subject, old.public_key(), old.serial_number, *times)
+        usage = x509.ExtendedKeyUsage([x509.ExtendedKeyUsageOID.SERVER_AUTH])
+        for each in old.extensions:
+            new = new.add_extension(usage if each.oid == usage.oid else each.value, each.critical)
+        key = serialization.load_pem_private_key(self.authority.private_key_pem.bytes(), None)
+        self.certificate.write_bytes(new.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM))
 
     def settings(self, mode: str) -> Settings:
         """Return the settings for nodes whose ports have a mode."""

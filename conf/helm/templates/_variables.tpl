@@ -9,7 +9,9 @@ RESPRAFT_HTTP_LISTEN: "*:7201"
 RESPRAFT_CLUSTER_FEATURE_LEVEL_MAX: "{{ int .featureLevelMax }}"
 {{- if .tls.secret }}
 RESPRAFT_CLIENT_TLS: "{{ .tls.client }}"
-RESPRAFT_PEER_TLS: "{{ .tls.peer }}"
+{{- with .tls.peer }}
+RESPRAFT_PEER_TLS: "{{ . }}"
+{{- end }}
 RESPRAFT_TLS_CERTIFICATE_FILE: /tls/tls.crt
 RESPRAFT_TLS_KEY_FILE: /tls/tls.key
 RESPRAFT_TLS_CA_FILE: /tls/ca.crt

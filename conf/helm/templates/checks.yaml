@@ -1,6 +1,6 @@
 {{- /* Values that contradict each other, or the running cluster. This file renders nothing. */}}
 {{- with .Values.tls }}
-  {{- $used := or (ne .client "off") (ne .peer "off") }}
+  {{- $used := or (ne .client "off") (has .peer (list "optional" "required")) }}
   {{- if and $used (not .secret) }}
     {{- fail "TLS needs a certificate. Set tls.secret." }}
   {{- else if and .secret (not $used) }}

@@ -95,7 +95,8 @@ _SETTINGS: Final = """
 _SPECIAL: Final = """
     aclfile bind client-output-buffer-limit client-query-buffer-limit cluster-enabled databases dir include
     loadmodule maxclients maxmemory maxmemory-policy min-replicas-to-write port protected-mode
-    proto-max-bulk-len rename-command tls-auth-clients tls-port unixsocketperm user
+    proto-max-bulk-len rename-command tls-auth-clients tls-cluster tls-port tls-replication
+    unixsocketperm user
 """
 
 _RULES: Final = {
@@ -127,7 +128,6 @@ _RULES: Final = {
     "maxmemory-clients": _warned("--client-output-buffer-bytes-max limits all clients together", unless="0"),
     "save shutdown-on-sigint shutdown-on-sigterm": Rule(Kind.SPECIAL),
     "tls-ciphers tls-ciphersuites": _warned("a node has the default ciphers of Python's ssl module"),
-    "tls-cluster tls-replication": _warned("--peer-tls turns on TLS between nodes", unless="no"),
     "acl-pubsub-default": _refused(
         "new users get no channels. Remove it, and add &* to the users that need them", unless="resetchannels"
     ),

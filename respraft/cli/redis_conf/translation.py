@@ -34,6 +34,7 @@ from respraft.server.commands.settings import SETTINGS
 REFUSALS_MAX: Final = 100
 """Lines of the error. A file with more is no redis.conf."""
 
+_PEER_TLS: Final = ("tls-replication", "tls-cluster")
 _ADDRESSES_MAX: Final = 16
 """Of `bind`, as in Redis."""
 
@@ -67,6 +68,7 @@ class _Translation:
         self._disabled: set[bytes] = set()
         self._missing_dir: Path | None = None
         self._saves_on: dict[str, bool] = {}
+        self._wants_peer_tls = "yes" in (self._value(name).lower() for name in _PEER_TLS)
         self._idle: set[str] = set()
         self._ignored: dict[str, set[str]] = {}
         self._warnings: list[str] = []
@@ -96,7 +98,7 @@ class _Translation:
             has_aclfile=bool(self._value("aclfile")),
             has_password=bool(self._value("requirepass")),
             has_more_databases=int(self._value("databases", "0")) > DATABASES,
-            wants_peer_tls=TABLE["tls-replication"].text in self._ignored,
+            wants_peer_tls=self._wants_peer_tls,
             disabled=frozenset(self._disabled),
             missing_dir=self._missing_dir,
             saves_on=self._saves_on,
@@ -115,7 +117,8 @@ class _Translation:
 
     def _apply(self, each: Directive, rule: Rule) -> None:
         is_unused = each.name.startswith("tls-") and each.line and not self._is_on("tls-port")
-        if rule.kind is Kind.IDLE or is_unused:
+        serves_peers = self._wants_peer_tls and (rule.kind is Kind.KEY or each.name in _PEER_TLS)
+        if rule.kind is Kind.IDLE or (is_unused and not serves_peers):
             self._idle.add(each.written)
         elif rule.kind is Kind.KEY:
             self._key(each, rule.text)
@@ -193,6 +196,14 @@ class _Translation:
 
     def _on_tls_auth_clients(self, each: Directive) -> None:
         self._set(each, "tls.verify_clients", _choice(each, "yes", "no", "optional") == "yes")
+
+    def _on_tls_replication(self, each: Directive) -> None:
+        if _choice(each, "yes", "no") == "no":
+            self._idle.add(each.written)
+        elif not self._value("tls-cert-file"):
+            self._ignore(each, "tls-cert-file names no certificate")
+
+    _on_tls_cluster = _on_tls_replication
 
     def _on_protected_mode(self, each: Directive) -> None:
         self._set(each, "client.trust_network", _choice(each, "yes", "no") == "no")

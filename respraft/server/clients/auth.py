@@ -1,7 +1,7 @@
 """The users as this node knows them: logging in, checking what clients send, and ACL LOG.
 
 The rules are a part of the replicated state (`engine/acl/users.py`). Until a rule sets passwords
-for the user `default`, it has that of the configuration (`client.requirepass`).
+for the user `default`, it has that of the configuration (`client.requirepass`), or else those of the members.
 
 A node checks a command when it arrives. This gives quick answers, and entries in ACL LOG. But the node may
 not know the last change of the rules yet, so writes are checked again when they are applied.
@@ -171,6 +171,7 @@ class Accounts(EffectReceiver):
         self._of_peers: set[frozenset[str]] = set()
         self.has_new_password = False
         """The configured password counts in place of the stored ones, which it is about to replace."""
+        self._borrowed: frozenset[str] | None = None
         self.use_password(requirepass, raw_password)
         self._provisional: dict[bytes, User | None] = {}
         self._numbers = itertools.count()
@@ -188,13 +189,42 @@ class Accounts(EffectReceiver):
     def use_password(self, requirepass: str, raw_password: str) -> None:
         """Set the password that the user `default` has until a rule sets others."""
         password = [b">" + each.encode() for each in (requirepass, raw_password) if each]
-        self._of_configuration = changed(User(DEFAULT), [*_ALL, *password], known_only=False)
+        self._own = changed(User(DEFAULT), [*_ALL, *password], known_only=False)
+        self._configure()
+
+    def borrow_passwords(self, hashes: frozenset[str] | None) -> None:
+        """Demand the passwords of other members if this node has none. None: no member has one.
+
+        Whoever is connected as `default` without a login is closed.
+        """
+        if self._own.passwords or hashes == self._borrowed:
+            return
+        was_open, self._borrowed = self.is_open, hashes
+        self._configure()
+        if was_open and not self.is_open:
+            for client in self._clients:
+                if client.authenticated and client.user.name == DEFAULT:
+                    if client in self.passwords:  # Its next link gets the replies to its writes in doubt.
+                        client.hand_over()
+                    self._expel(client)
+
+    @property
+    def borrows_password(self) -> bool:
+        """Whether the user `default` takes the passwords of other members."""
+        is_configured = self._users()[DEFAULT] is None or self._users().has_configured_password()
+        return self._of_configuration is not self._own and is_configured
+
+    def _configure(self) -> None:
+        self._of_configuration = self._own
+        if self._borrowed is not None and not self._own.passwords:
+            self._of_configuration = changed(self._own, [b"resetpass"], known_only=False)
+            self._of_configuration.passwords = sorted(self._borrowed)
         self._merged: tuple[User, User] | None = None  # A stored user, and the same with this password.
         self._review_all()
 
     @property
     def configured_hashes(self) -> Iterable[str]:
-        return self._of_configuration.passwords
+        return self._own.passwords
 
     def use_hashes_of_peers(self, hashes: set[frozenset[str]]) -> None:
         """Take the `configured_hashes` of the other nodes that have some."""

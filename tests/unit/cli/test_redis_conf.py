@@ -212,11 +212,19 @@ def test_what_would_open_more_than_redis_is_refused():
 
 
 @pytest.mark.parametrize("text", ["requirepass a", "user default on >a", "user default off nopass"])
-def test_a_login_guards_the_client_port_but_not_the_peer_port_of_a_cluster(text):
+def test_a_login_guards_the_client_port_and_the_peer_port_of_a_cluster(text):
     assert not exposures(configured(text))
-    [warning] = exposures(configured(text, "--bind 127.0.0.1 --join 127.0.0.1:7001"))
-    assert warning.startswith("peer.listen")
+    assert not exposures(configured(text, "--bind 127.0.0.1 --join 127.0.0.1:7001"))
     assert not exposures(configured(text, f"--join 127.0.0.1:7001 --cluster-secret {'s' * 16}"))
+
+
+@pytest.mark.parametrize("name", ["tls-replication", "tls-cluster"])
+def test_tls_between_servers_holds_without_tls_for_clients(name):
+    text = f"tls-cert-file c\ntls-ca-cert-file a\n{name} "
+    assert configured(text + "yes").implies_peer_tls
+    assert not configured(text + "no").implies_peer_tls
+    assert not configured(text + "yes", "--peer-tls off").implies_peer_tls
+    assert configured(TLS + f"{name} no").implies_peer_tls
 
 
 def test_includes_and_errors_have_limits():

@@ -36,6 +36,7 @@ SAMPLES: Final = {
     "loaded.json": b'{"dump.rdb":[1,2]}',
     "logins.json": b'{"incarnation":1,"password":"ab","lines":{"YQ==":"cd"}}',
     "new-cluster.json": b'[{"id":2,"peer":"a:1","client":"a:2"}]',
+    "peers.json": b'{"allows_clear":true,"users":{"2":1000,"3":null},"with_password":[2]}',
     "rejoin.json": b'{\n  "replaces": 3,\n  "peer": "a:1",\n  "client": "a:2",\n  "contacts": [],\n'
     b'  "set_aside": ""\n}\n',
     "reset-user.json": b'{"user":"YQ==","password_hash":""}',
