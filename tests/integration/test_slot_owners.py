@@ -11,11 +11,12 @@ from respraft.net.client import Connection, Server, ServerFailed, packed
 from tests.integration.cluster import PATIENT, Cluster
 from tests.integration.commands import in_process
 from tests.integration.eventually import eventually
+from tests.integration.forked import INIT_WAIT
 from tests.integration.groups import Sharded
 from tests.integration.history import feed
 from tests.integration.ports import LOOPBACK
 
-WAITS = {"cluster": {"init_wait": True}, "peer": {"handshake_timeout_ms": 8000}}  # 3 s, for a busy host.
+WAITS = {INIT_WAIT: "", "RESPRAFT_PEER_HANDSHAKE_TIMEOUT_MS": "8000"}  # 3 s, for a busy host.
 IMPATIENT = {"client": {"park_ms": 100}}
 
 
@@ -115,10 +116,11 @@ def test_an_emptied_group_serves_nothing_beside_its_backups(tmp_path):
         saved.mkdir()
         groups.start().create()
         emptied.kill(1)
-        emptied.configure(1, backup={"directory": str(saved)}, **WAITS)
+        emptied.configure(1, backup={"directory": str(saved)})
         emptied.start()
         eventually(lambda: list(saved.glob("*.backup")))
         groups[1].kill(1), emptied.kill(1), emptied.wipe(1)
+        emptied.nodes[1].environment = WAITS
         assert "has no map" in ask(emptied.start(), "SET b stray")
 
 
@@ -127,7 +129,7 @@ def test_an_emptied_group_stays_stopped_after_a_restart_and_with_a_new_node(tmp_
         groups.start().create()
         emptied = groups[2]
         emptied.kill(1), emptied.wipe(1)
-        emptied.configure(1, **WAITS)
+        emptied.nodes[1].environment = WAITS
         assert "has no map" in ask(emptied.start(), "SET b stray")
         groups[1].kill(1), emptied.kill(1)
         assert "has no map" in ask(emptied.start(), "SET b stray")
