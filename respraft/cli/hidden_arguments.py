@@ -19,7 +19,8 @@ _NAME: Final = "respraft-arguments"
 _SECRET_FLAG: Final = re.compile(r"(?is)(-a=?|--[\w-]*(?:pass|password|secret|auth)(?:[=\s]|$))(.*)")
 _USER_FLAG: Final = re.compile(r"(?i)--user\b")
 _PASSWORD_RULE: Final = re.compile(r"(?s)(?<=[><#!]).+")
-_LOGIN: Final = re.compile(r"(?s)(://[^:/]*:).+(?=@)|(://)[^:/]+(?=@)")
+_LOGIN: Final = re.compile(r"(?is)(://(?!(?<=unix://)/)(?:[^:/@]*:)?).+(?=@)")
+"""A login without a colon is a password too, and may have any character."""
 
 
 def hide_passwords() -> None:
@@ -42,10 +43,9 @@ def without_passwords(words: Sequence[str], mask: str = "*") -> list[str]:
             shown.append(word and mask)
         elif flag:
             shown.append(flag[1] + (flag[2] and mask))
-        elif is_rule:
-            shown.append(_PASSWORD_RULE.sub(mask, word))
-        else:
-            shown.append(_LOGIN.sub(rf"\1\2{mask}", word))
+        else:  # The `--user` of a tool takes only a name, and an address may follow.
+            rest = _LOGIN.sub(rf"\g<1>{mask}", word)
+            shown.append(_PASSWORD_RULE.sub(mask, rest) if is_rule else rest)
         is_value = flag is not None and not flag[2] and not word.endswith("=")
     return shown
 

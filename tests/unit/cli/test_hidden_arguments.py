@@ -19,6 +19,11 @@ from respraft.config.keys import KEYS
         ("server '--user a on #0123 +@all'", "server '--user a on #*'"),
         ("status -a hunter2 -ahunter2 --pass=hunter2 h:1", "status -a * -a* --pass=* h:1"),
         ("import redis://u:hun@ter2@h:1 -u redis://hunter2@h", "import redis://u:*@h:1 -u redis://*@h"),
+        ("status redis://hun/ter2@h redis:///hunter2@h", "status redis://*@h redis://*@h"),
+        ("status redis://team/app:hunter2@h unix://:hunter2@/s", "status redis://*@h unix://:*@/s"),
+        ("status redis://hunter2@h:1,redis://hunter2@h:2", "status redis://*@h:2"),
+        ("status --user app redis://:hun!ter2@h", "status --user app redis://:*@h"),
+        ("status unix:///run/respraft@1/socket", None),
         ("server --client-requirepass-file f --tls-auth-clients no --cluster-secret-optional yes", None),
     ],
 )
