@@ -1,16 +1,16 @@
 """Tells the operator of a node with `Config.awaits_init` what to do."""
 
-import shlex
 from pathlib import Path
 
 from respraft.config.schema import REQUIRED, Config
+from respraft.shell import shell_words
 
 
 def advice(config: Config) -> str:
     """Return why the node waits on an empty disk, and what ends that."""
     cause = "a cluster secret" if config.cluster.secret else "an open peer port"
     if config.redis.users is None:
-        how = f"send RAFT.CLUSTER INIT once, or run `{shlex.join(_init_command(config))}`"
+        how = f"send RAFT.CLUSTER INIT once, or run `{shell_words(*_init_command(config))}`"
     else:  # Its client port opens only when a cluster has stored them.
         how = "start it once with `--cluster-init yes`"
     return (

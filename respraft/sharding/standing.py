@@ -1,8 +1,9 @@
 """Whether a node may serve the keys of its group, and what it says if not. `ownership.py` decides."""
 
-import shlex
 from collections.abc import Sequence
 from enum import Enum
+
+from respraft.shell import shell_words
 
 
 class Standing(Enum):
@@ -56,7 +57,7 @@ class Standing(Enum):
 def waiting_for(awaited: Sequence[int], address: str) -> str:
     """Return the text of ASKING with the groups that owe an answer. `address`: of a node that waits."""
     numbers = [str(group) for group in awaited]
-    command = shlex.join(["respraft", "shard", "resume", address, "--without", ",".join(numbers)])
+    command = shell_words("respraft", "shard", "resume", address, "--without", ",".join(numbers))
     return (
         f"this group has restarted, and waits for group {', '.join(numbers)} to confirm that it still owns "
         f"its slots. Start the nodes that are down. To go on without that answer, run `{command}`"

@@ -1,12 +1,15 @@
 """`respraft status`: the whole cluster in a table, with sentences that say what is wrong and what to do."""
 
+import re
 import sys
+import textwrap
 import time
 from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
-from rich.console import Console, Group, RenderableType
+from rich.console import Console, ConsoleOptions, Group, OverflowMethod, RenderableType
 from rich.live import Live
 from rich.table import Table
 from rich.text import Text
@@ -57,12 +60,12 @@ def _write_time(time_ms: float) -> str:
     return "<0.1 ms" if time_ms < 0.1 else f"{time_ms:.1f} ms"
 
 
-def picture(nodes: Sequence[NodeView], verdict: Diagnosis) -> Group:
+def picture(nodes: Sequence[NodeView], verdict: Diagnosis, overflow: OverflowMethod = "ignore") -> Group:
     """Return what the operator sees: first what is wrong and what to do, then the details."""
     colour = "red" if not verdict.works else "yellow" if verdict.findings or verdict.quarantined else "green"
-    parts: list[RenderableType] = [Text(printable(verdict.headline), style=colour)]
+    parts: list[RenderableType] = [_Paragraph(verdict.headline, overflow, style=colour)]
     if said := [str(each) for each in verdict.found]:
-        parts += ["", _list_of(said)]
+        parts += ["", _list_of(said, overflow)]
     parts += ["", table_of(nodes)]
     level = level_of(nodes)
     if facts := [
@@ -74,7 +77,7 @@ def picture(nodes: Sequence[NodeView], verdict: Diagnosis) -> Group:
     if missed := [
         f"Node {each.id}: {each.unreached}." for each in nodes if each.unreached and not each.suspect
     ]:
-        parts += ["", _NOT_REACHED, _list_of(missed)]
+        parts += ["", _NOT_REACHED, _list_of(missed, overflow)]
     return Group(*parts)
 
 
@@ -83,11 +86,32 @@ def _lag_of(nodes: Sequence[NodeView], node: NodeView) -> str:
     return f"Node {node.id} is a learner. Its lag is {'unknown' if lag_s is None else f'{lag_s:.1f} s'}."
 
 
-def _list_of(sentences: Sequence[str]) -> Table:
-    table = Table(box=None, pad_edge=False, show_header=False)
-    for sentence in sentences:
-        table.add_row("-", _text(sentence))
-    return table
+@dataclass(frozen=True, slots=True)
+class _Paragraph:
+    """Text that is not broken within backticks, so that its commands can be pasted."""
+
+    text: str
+    overflow: OverflowMethod
+    """For a command that is longer than a line."""
+    bullet: str = ""
+    style: str = ""
+
+    def __rich_console__(self, _console: Console, options: ConsoleOptions) -> Iterator[Text]:
+        glued = re.sub(r"`[^`]*`", lambda found: found[0].replace(" ", "\0"), printable(self.text))
+        lines = textwrap.wrap(
+            glued,
+            options.max_width,
+            initial_indent=self.bullet,
+            subsequent_indent=" " * len(self.bullet),
+            break_long_words=False,
+            break_on_hyphens=False,
+        )
+        for line in lines:
+            yield Text(line.replace("\0", " "), self.style, overflow=self.overflow)
+
+
+def _list_of(sentences: Sequence[str], overflow: OverflowMethod) -> Group:
+    return Group(*[_Paragraph(sentence, overflow, bullet="-  ") for sentence in sentences])
 
 
 def _text(text: str) -> Text:
@@ -148,7 +172,7 @@ def show(servers: Sequence[Server], *, as_json: bool) -> int:
     if as_json:
         print_json(document_of(nodes, verdict))
     else:
-        Console(highlight=False).print(picture(nodes, verdict))
+        Console(highlight=False).print(picture(nodes, verdict), crop=False)
     return EXIT_OK if _is_healthy(verdict) else EXIT_FAILED
 
 
@@ -166,7 +190,7 @@ def watch(servers: Sequence[Server], pause_s: float, *, as_json: bool) -> None:
             if isinstance(found, ServerFailed):
                 live.update(Text(printable(str(found)), style="red"), refresh=True)
             else:
-                live.update(picture(found, judge(found)), refresh=True)
+                live.update(picture(found, judge(found), "fold"), refresh=True)  # It cuts longer lines.
 
 
 def _surveys(named: Sequence[Server], pause_s: float) -> Iterator[list[NodeView] | ServerFailed]:

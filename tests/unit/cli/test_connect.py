@@ -6,6 +6,7 @@ import os
 import socket
 import sys
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 from threading import Thread
 
@@ -19,6 +20,7 @@ from respraft.cli.member.actions import Member, quorum_after_removal
 from respraft.cli.progress import counted
 from respraft.monitoring.diagnosis import judge
 from respraft.net.client import PASSWORD_VARIABLE, Server
+from respraft.status.findings import Finding, Kind
 from respraft.status.node_view import NodeView
 from tests.integration.commands import in_process
 from tests.integration.ports import LOOPBACK
@@ -201,6 +203,14 @@ def test_a_full_disk_under_the_help_is_a_failure_of_one_line(
         with pytest.raises(SystemExit, match="1"):
             main(line.split())
     assert capsys.readouterr().err == "respraft: standard output cannot be written: No space left on device\n"
+
+
+def test_status_breaks_no_line_within_an_advised_command(capsys) -> None:
+    command = "`respraft member init 127.0.0.1:7001 --password-file '/etc/a  long name/of-the-password'`"
+    finding = Finding(Kind.NO_BACKUPS, f"Some words come first. Run {command} once.")
+    nodes = [NodeView(1, "127.0.0.1:7001")]
+    Console(width=40).print(picture(nodes, replace(judge(nodes), found=[finding])), crop=False)
+    assert f"-  Some words come first. Run\n   {command}\n" in capsys.readouterr().out
 
 
 def test_text_of_a_server_stays_text_in_tables_and_progress_bars(capsys, monkeypatch) -> None:
