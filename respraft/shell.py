@@ -1,6 +1,7 @@
 """Words for the commands that messages advise, in a form that can be pasted into a shell."""
 
 import os
+import re
 import shlex
 from pathlib import PurePath
 
@@ -15,7 +16,7 @@ def shell_words(*words: object) -> str:
 
 def _word(word: object) -> str:
     text = str(word)
-    if isinstance(word, PurePath) and text.startswith(("-", "~")):  # Neither an option nor a home directory.
+    if isinstance(word, PurePath) and re.match(r"[-~]|\w+:/", text):  # No option, home directory or URL.
         text = f"./{text}"
     if text.isprintable() and "`" not in text:
         return shlex.quote(text)

@@ -6,6 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from respraft.config import founding
+from respraft.config.loader import load
 from respraft.logs import printable
 from respraft.shell import shell_words
 
@@ -39,6 +41,14 @@ def test_the_shell_gets_each_word_as_it_was_also_from_the_log():
     assert arguments_of(printable(line)) == [*NAMES, "7"]
 
 
-@pytest.mark.parametrize("name", ["-x.backup", "~old"])
-def test_a_relative_path_is_neither_an_option_nor_a_home(name):
+@pytest.mark.parametrize("name", ["-x.backup", "~old", "old:/x.backup"])
+def test_a_relative_path_is_no_option_home_or_url(name):
     assert arguments_of(shell_words(Path(name))) == [f"./{name}"]
+
+
+def test_the_advice_to_found_a_cluster_names_any_password_file(tmp_path):
+    file = tmp_path / "pass`word\tfile"
+    file.write_text("hunter2")
+    config = load(None, {"RESPRAFT_CLIENT_REQUIREPASS_FILE": str(file)}, {})
+    command = printable(founding.advice(config)).split("`")[1]
+    assert arguments_of(command)[-2:] == ["--password-file", str(file)]
