@@ -3,7 +3,6 @@
 import os
 import re
 import shlex
-from pathlib import PurePath
 
 
 def shell_words(*words: object) -> str:
@@ -16,12 +15,15 @@ def shell_words(*words: object) -> str:
 
 def _word(word: object) -> str:
     text = str(word)
-    if isinstance(word, PurePath) and re.match(r"[-~]|\w+:/", text):  # No option, home directory or URL.
+    is_path = not isinstance(word, str | int)  # It may also be a `BackupPath`.
+    if is_path and re.match(r"[-~]|\w+:/[^/]", text):  # It must not pass for an option, a home or a URL.
         text = f"./{text}"
     if text.isprintable() and "`" not in text:
         return shlex.quote(text)
+    start = text.rstrip("\n")  # `$()` drops final line breaks. A shell's IFS ends with one.
+    breaks = "${IFS#??}" * (len(text) - len(start))
     escaped = "".join(
         chr(byte) if bytes([byte]).isalnum() or byte in b"/._ " else f"\\{byte:03o}"
-        for byte in os.fsencode(text)
+        for byte in os.fsencode(start)
     )
-    return f"\"$(printf '{escaped}')\""
+    return f"\"$(printf '{escaped}'){breaks}\""

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from respraft.backup.paths import backup_path
 from respraft.config import founding
 from respraft.config.loader import load
 from respraft.logs import printable
@@ -27,6 +28,7 @@ NAMES = (
         "#",
     ),
     *("é", "[::1]:7001", "a\nb", "%s\t\\'", "\x1b[2J1", "\u202e", os.fsdecode(b"\xff"), "-x\tb", ""),
+    *("a\n", "\n\n"),
 )
 
 
@@ -43,7 +45,14 @@ def test_the_shell_gets_each_word_as_it_was_also_from_the_log():
 
 @pytest.mark.parametrize("name", ["-x.backup", "~old", "old:/x.backup"])
 def test_a_relative_path_is_no_option_home_or_url(name):
-    assert arguments_of(shell_words(Path(name))) == [f"./{name}"]
+    assert arguments_of(shell_words(Path(name), backup_path(Path(name)))) == [f"./{name}"] * 2
+
+
+def test_a_place_in_a_bucket_stays_a_url(monkeypatch):
+    pytest.importorskip("obstore")
+    for name in ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"):
+        monkeypatch.setenv(name, "unused")
+    assert shell_words(backup_path("s3://bucket/backups")) == "s3://bucket/backups"
 
 
 def test_the_advice_to_found_a_cluster_names_any_password_file(tmp_path):
