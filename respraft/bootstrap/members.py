@@ -39,6 +39,7 @@ from respraft.runtime.deferred import Deferred
 from respraft.runtime.jobs import Tasks, until
 from respraft.runtime.refusals import NO_CLUSTER, change_error, refusal_error
 from respraft.status.node_view import NodeView
+from respraft.storage.rejoin import REJOIN_NOTE
 
 CHANGE_TIMEOUT_MS: Final = 15_000.0
 """How long to wait for a change of members. After that, the reply says that the outcome is unknown. A change
@@ -129,6 +130,12 @@ class Cluster:
         """Create a cluster that has only this node. Its default id is `cluster.id`, or a random one."""
         if self._joining:
             raise ReplyError("ERR", "this node is joining a cluster")
+        if REJOIN_NOTE.read(self._node.config.node.data_dir):
+            raise ReplyError(
+                "ERR",
+                "this node is a member that has lost its data, and joins its cluster again. Start the other "
+                "members. If that cluster is gone for good, start this node with an empty data directory",
+            )
         if self._guard.awaits_dials():
             return self._later(self._found_after_dials(cluster_id))
         name = found(self._node, cluster_id)

@@ -104,6 +104,18 @@ def test_the_first_node_founds_once_by_command_and_rejoins_after_losing_its_disk
     first.serves("lock", b"first")
 
 
+def test_a_node_that_is_about_to_rejoin_founds_nothing(nodes):
+    node = nodes("1")
+    own = "--bind", LOOPBACK, "--port", node.port, "--dir", node.data
+    done("repair", "--rejoin", "--contact", f"{LOOPBACK}:{free_base([])}", *own)
+    node.start().logs("joins its cluster again")
+    node.logs("serves clients on")
+    init = in_process("member", "init", f"redis://:{PASSWORD}@{node.address}")
+    assert init.returncode and "is a member that has lost its data" in init.stderr
+    with pytest.raises(redis.ResponseError, match="NOCLUSTER"):
+        node.ask("SET", "lock", "second", "NX")
+
+
 def test_a_node_with_user_lines_needs_the_flag_and_only_for_one_start(nodes, tmp_path):
     (tmp_path / "redis.conf").write_text(f"user default on >{PASSWORD} ~* &* +@all\n")
     node = nodes("1", tmp_path / "redis.conf").start()
