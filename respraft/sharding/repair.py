@@ -66,12 +66,12 @@ async def repair(
     *,
     is_dry: bool = False,
     is_separate: bool = False,
-    confirm: Callable[[list[SlotRange]], None] = lambda _lost: None,
+    confirm: Callable[[str], None] = lambda _loss: None,
 ) -> Repair:
     """Repair the cluster of these nodes. `show` is called before a slot changes its owner.
 
-    `confirm` gets the slots that will be empty before anything changes, and again if the end of a move adds
-    to them. Both functions may raise.
+    `confirm` is told what the repair gives up before anything changes, and again if the end of a move adds
+    to the empty slots. Both functions may raise.
     """
     groups, name = await named_groups(tool, servers, is_separate=is_separate)
     replaced = sorted(group.map.group for group in groups if group.about.is_replaced)
@@ -80,19 +80,30 @@ async def repair(
     if not replaced and (text := await contradiction(tool, groups)):
         raise wrong(text)
     confirmed = repaired(groups, tool.unix_ns())[1] if replaced and not is_dry else []
-    if confirmed:
-        confirm(confirmed)
+    if not is_dry and (loss := _loss(groups, confirmed)):
+        confirm(loss)
     if not is_dry:
         groups = await (at_rest if replaced else addresses.spread)(tool, groups)
     settled, lost = repaired(groups, tool.unix_ns()) if replaced else (groups[0].map, [])
     if not is_dry and _slots_in(lost) - _slots_in(confirmed):
-        confirm(lost)
+        confirm(_loss(groups, lost))
     settled = replace(settled, name=name or settled.name)
     planned = Repair(settled, lost, replaced, readdressed, bool(name), may_be_copy)
     show(planned)
     if replaced and not is_dry:
         await settle(tool, groups, settled)
     return planned
+
+
+def _loss(groups: Sequence[Group], lost: Sequence[SlotRange]) -> str:
+    """Return what a repair gives up, as a sentence without its full stop, or ""."""
+    parts = []
+    if slots := ", ".join(f"{each.first}-{each.last}" for each in lost):
+        parts.append(f"slots {slots} will be empty, although another backup may have their keys")
+    cards = [group.map.cards[group.map.group] for group in groups if group.about.map is not None]
+    if set_back := ", ".join(str(card.group) for card in cards if card.origin == NO_ORIGIN):
+        parts.append(f"the later writes of group {set_back} will be lost, although newer disks may have them")
+    return ", and ".join(parts)
 
 
 def _slots_in(ranges: Sequence[SlotRange]) -> set[int]:

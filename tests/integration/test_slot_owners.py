@@ -79,6 +79,9 @@ def test_a_group_on_an_old_disk_serves_nothing_until_the_repair(tmp_path):
         old.kill(1), groups[2].pause(1)
         check_refuses(old.start(), "old copy")
         groups[2].resume(1)
+        unconfirmed = in_process("shard", "repair", first, second)
+        assert (unconfirmed.returncode, "later writes of group 1" in unconfirmed.stderr) == (1, True)
+        assert "old copy" in ask(old, "GET c")
         shard("repair", first, second, "--yes")
         with groups.client() as client:
             assert (client.get("b"), client.get("c")) == (b"first", b"kept")

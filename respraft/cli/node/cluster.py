@@ -437,11 +437,10 @@ def _shard(plan: LaunchPlan, ready: Sequence[_Node]) -> str:
 def _repair(servers: Sequence[Server]) -> None:
     """Let restored groups serve. The operator decides if that gives up keys."""
     from respraft.cli.shard.groups import BlockingTool, finish
-    from respraft.keyspace.shard_map import SlotRange
     from respraft.sharding.repair import repair
 
-    def refuse(lost: list[SlotRange]) -> None:
-        raise Failed(f"none has the keys of slots {', '.join(f'{each.first}-{each.last}' for each in lost)}")
+    def refuse(loss: str) -> None:
+        raise Failed(loss)
 
     finish(repair(BlockingTool(servers), servers, lambda _planned: None, confirm=refuse))
 

@@ -3,6 +3,7 @@
 import argparse
 from collections import Counter
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Final, TypeAlias
 
 from msgspec import structs
@@ -17,7 +18,7 @@ from respraft.cli.shard.groups import BlockingTool, create, finish
 from respraft.cli.survey import at
 from respraft.config.values import ConfigError
 from respraft.exit_codes import EXIT_FAILED, EXIT_OK
-from respraft.keyspace.shard_map import FIRST_GROUP, GroupNode, ShardMap, SlotRange
+from respraft.keyspace.shard_map import FIRST_GROUP, GroupNode, ShardMap
 from respraft.net.client import (
     Connection,
     Server,
@@ -229,10 +230,6 @@ def _repair(call: _Run) -> Document:
             slots = f"{each.first}-{each.last}"
             warn(f"no group has the keys of slots {slots}. Group {each.group} begins them anew")
 
-    def ask(lost: list[SlotRange]) -> None:
-        slots = ", ".join(f"{each.first}-{each.last}" for each in lost)
-        confirm(call.arguments, f"slots {slots} will be empty, although another backup may have their keys")
-
     done = finish(
         repair(
             call.tool,
@@ -240,7 +237,7 @@ def _repair(call: _Run) -> Document:
             show,
             is_dry=call.is_dry,
             is_separate=call.arguments.separate,
-            confirm=ask,
+            confirm=partial(confirm, call.arguments),
         )
     )
     empty = sum(each.last + 1 - each.first for each in done.lost)

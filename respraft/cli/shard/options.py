@@ -90,7 +90,7 @@ def _add_changes(actions: Any) -> None:
     repair.add_argument(
         "--separate", action="store_true", help="form a copy that never talks to the original, which may run"
     )
-    add_yes(repair, "slots are left empty")
+    add_yes(repair, "slots are left empty, or the later writes of a group are given up")
     resume = _add_action(
         actions,
         "resume",
