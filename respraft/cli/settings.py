@@ -13,12 +13,13 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final, NoReturn
 
+from respraft.cli.output import warn
 from respraft.cli.parser import STANDARD_STREAM, file_name
 from respraft.cli.redis_conf import syntax
 from respraft.cli.redis_conf.table import TABLE
 from respraft.config import SECTIONS, Config, ConfigError, defaults
 from respraft.config.environment import FILE_VARIABLE
-from respraft.config.file import content_of
+from respraft.config.file import content_of, ignoring
 from respraft.config.keys import BIND, KEYS, PORT, SHORT_FLAGS, Given, Key
 from respraft.config.loader import load
 from respraft.config.printing import explanations, size_with_unit
@@ -95,6 +96,13 @@ class _File(argparse.Action):
         _flag: str | None = None,
     ) -> None:
         arguments.first_file, arguments.before_file = path, arguments.last_flag
+
+
+class _Removed(argparse.Action):
+    """A node must start with the command line of the release before, or its upgrade would stop it."""
+
+    def __call__(self, *_: Any) -> None:
+        warn(f"warning: {ignoring(*self.const)}")
 
 
 class _Help(argparse.Action):
@@ -238,6 +246,9 @@ def _add(parser: argparse.ArgumentParser, *, explained: bool) -> None:
         *_FILE_FLAGS, type=file_name, metavar="FILE", help="the node's TOML file or redis.conf, if it has one"
     )
     parser.add_argument(_ETCD_FILE_FLAG, type=file_name, dest="config", help=argparse.SUPPRESS)
+    parser.add_argument(
+        "--cluster-group-wait-ms", action=_Removed, const=("cluster", "group_wait_ms"), help=argparse.SUPPRESS
+    )
     ports = f"peers use PORT+{defaults.PEER_OFFSET}, and HTTP uses PORT+{defaults.HTTP_OFFSET}"
     add("port", PORT, metavar="PORT", text=f"port for clients (default: {defaults.CLIENT_PORT}); {ports}")
     add("bind", BIND, metavar="HOST", text=f"address for clients (default: {defaults.HOST})")

@@ -19,7 +19,7 @@ _REMOVED: Final = {
     "cluster": {"group_wait_ms": "a restarted group waits for all others, or for `respraft shard resume`"},
     "server": {"workers": "a node serves all its clients in one process"},
 }
-"""Keys of earlier releases, by section, and why they have no effect. A file with such a key still loads."""
+"""Keys of earlier releases, by section, and why they have no effect. A node with such a key still starts."""
 
 _BARE_VALUE: Final = re.compile(r"""\s*([\w.-]+)\s*=\s*[^\s"'\[{#]""")
 _STRANGE: Final = re.compile("[\0\x1a\u00a0\u200b\u2018\u2019\u201c\u201d\u201e\ufeff]")
@@ -99,6 +99,11 @@ def _remedy(text: str, error: tomllib.TOMLDecodeError) -> str:
     return ""
 
 
+def ignoring(section: str, key: str) -> str:
+    """Return the warning for a key of `_REMOVED`."""
+    return f"{section}.{key} is ignored: {_REMOVED[section][key]}. Remove it from the configuration"
+
+
 def _take_removed(document: dict[str, Any]) -> list[str]:
     """Take the keys of earlier releases out of a document. Return a warning for each."""
     warnings = []
@@ -107,7 +112,7 @@ def _take_removed(document: dict[str, Any]) -> list[str]:
         if isinstance(table, dict):
             for key in [key for key in reasons if key in table]:
                 del table[key]
-                warnings.append(f"{name}.{key} is ignored: {reasons[key]}. Remove it from the configuration")
+                warnings.append(ignoring(name, key))
             if not table:
                 del document[name]
     return warnings

@@ -227,6 +227,11 @@ def test_an_error_names_the_flag_and_no_secret(line, said, capsys):
     assert said in error and "hunter2" not in error
 
 
+def test_a_removed_flag_only_warns(capsys):
+    assert configured("--cluster-group-wait-ms 0") == configured()
+    assert "cluster.group_wait_ms is ignored" in capsys.readouterr().err
+
+
 def test_an_error_names_the_variable(capsys):
     os.environ["RESPRAFT_CLIENT_PARK_MS"] = "soon"
     assert main.main(["server"]) == 2
