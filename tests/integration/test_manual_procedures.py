@@ -197,6 +197,8 @@ def test_a_disk_is_replaced_however_the_cluster_was_formed(tmp_path, is_grown, l
         file.write_text(re.sub(r"(?m)^id = .*", "", re.sub(r"members = .*", join, file.read_text())))
     with ExitStack() as running:
         nodes = {number: start_host(running, tmp_path, number) for number in HOSTS}
+        if is_grown:
+            eventually(lambda: ask(1, "RAFT.CLUSTER", "INIT"))
         Console("recovery.md", tmp_path, names, slice(1, 2)).repeat("status")
         assert ask(1, "SET", "order:1", "paid")
         for _ in range(2):  # The second time, the node no longer has its first id.
