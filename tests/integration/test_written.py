@@ -172,8 +172,12 @@ def test_a_directory_of_the_library_has_its_state(name: str, tmp_path: Path) -> 
 @pytest.mark.quick
 @pytest.mark.parametrize("name", [FIRST, *RELEASES])
 def test_the_example_configuration_loads(name: str, tmp_path: Path) -> None:
-    warnings = load(unpacked(name, tmp_path) / "respraft.toml").warnings
-    assert [warning.split()[0] for warning in warnings] == (["server.workers"] if name == FIRST else [])
+    file = unpacked(name, tmp_path) / "respraft.toml"
+    removed = {
+        "server.workers": name == FIRST,
+        "cluster.group_wait_ms": "group_wait_ms =" in file.read_text(),
+    }
+    assert [warning.split()[0] for warning in load(file).warnings] == [key for key in removed if removed[key]]
 
 
 def test_a_node_starts_with_a_key_of_the_first_release_and_warns_of_it(tmp_path: Path) -> None:

@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from respraft.commands.registry import lookup
+from respraft.compat import FEATURE_LEVEL
 from respraft.config import ClientConfig, ClusterConfig, Config, HttpConfig, NodeConfig, PeerConfig
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.node.startup import STATE_FORMAT, check_format, start_replica
@@ -72,6 +73,6 @@ def test_a_state_that_is_newer_than_the_log_is_refused() -> None:
 def test_a_state_with_a_higher_feature_level_is_refused() -> None:
     log = open_disk_log(LogDisk(), 1, "test", incarnation=7)
     machine = machine_at(0)
-    machine.commit({META_LEVEL: b"9"})
-    with pytest.raises(StartRefused, match=r"cluster uses feature level 9, .* newer release"):
+    machine.commit({META_LEVEL: b"%d" % (FEATURE_LEVEL + 1)})
+    with pytest.raises(StartRefused, match=rf"uses feature level {FEATURE_LEVEL + 1}, .* newer release"):
         start_replica(CONFIG, log, machine)
