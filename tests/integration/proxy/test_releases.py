@@ -10,6 +10,7 @@ from functools import partial
 
 import pytest
 
+from respraft.compat import FEATURE_LEVEL
 from tests.chaos.endurance.unsharded import pass_jobs
 from tests.integration.cluster import REPOSITORY
 from tests.integration.commands import address, done
@@ -208,7 +209,7 @@ def test_a_held_upgrade_and_its_way_back_lose_and_double_nothing_through_both_pr
         assert [cluster.status(each)["feature_level"] for each in cluster.nodes] == [7, 7, 7]
         roll(old, 1, 2, 3)
         roll(REPOSITORY, 1, 2, 3)
-        assert "level is 8" in done("member", "confirm-upgrade", address(cluster, 1))
+        assert f"level is {FEATURE_LEVEL}" in done("member", "confirm-upgrade", address(cluster, 1))
         kill_nodes_in_use()
     assert [each.result() for each in jobs] == [None, None]
     assert contents(cluster, 1) == contents(cluster, 2) == contents(cluster, 3)
