@@ -70,6 +70,7 @@ class _Consensus:
         self.network = SimpleNamespace(status=dict)
         self.states = SimpleNamespace(when_flushed=lambda _done: None)
         self.certificates = None
+        self.trust = SimpleNamespace(members_with_password=frozenset)  # Only a bus message would change that.
         self.callers = Callers(node.clock.monotonic_s)
 
     def origin(self) -> int:
