@@ -178,6 +178,10 @@ class Dialer[M: PeerMessage]:
         if self._outdated is link:
             self.renew()
 
+    def _log_loss(self, reason: str, is_meant: bool) -> None:
+        level = logging.INFO if is_meant or self._is_stopping() else logging.WARNING
+        _LOG.log(level, f"the link to {self._name} is down: {reason}")
+
     def link_lost(self, link: SendingLink[M]) -> None:
         """Schedule the next attempt and tell the receiver what has happened."""
         self._link = None
@@ -189,8 +193,8 @@ class Dialer[M: PeerMessage]:
         self.refusal = link.refusal.text if link.refusal is not None else ""
         if was_up:
             self.ended_by_peer = link.ended_by_peer
-            level = logging.INFO if outdated or self._is_stopping() else logging.WARNING
-            _LOG.log(level, f"the link to {self._name} is down: {link.reason}")
+            # The signal that stops this node too may wait in the same turn of the loop.
+            asyncio.get_running_loop().call_soon(self._log_loss, link.reason, outdated)
             up_s = asyncio.get_running_loop().time() - self.up_at
             self._dial_after(0.0 if outdated else self._backoff.after_loss(up_s))
             self._receiver.on_link_down(self._peer, by_peer=link.ended_by_peer)
