@@ -92,11 +92,7 @@ class Sites:
         await asyncio.gather(take(), deliver())
 
     def _is_far(self, site, from_port, to_port):
-        # A reading can miss a row while other sockets come and go.
-        tables = [Path("/proc/net/tcp").read_text() for _ in range(3)]
-        rows = [
-            line.split() for table in tables for line in table.splitlines() if f":{from_port:04X}" in line
-        ]
+        rows = map(str.split, Path("/proc/net/tcp").read_text().splitlines())
         ends = f":{from_port:04X}", f":{to_port:04X}"
         sockets = {f"socket:[{row[9]}]" for row in rows if (row[1][-5:], row[2][-5:]) == ends}
         for pid in [pid for pid, its_site in list(self.processes.items()) if its_site != site]:
