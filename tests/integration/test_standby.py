@@ -58,7 +58,7 @@ class Hosts:
         for section, port in (("[client]", self.port), ("[peer]", self.port + 100)):
             names[section] = f'{section}\nannounce = "{public}:{port}"'
             self.sites.relay(number in MAIN, public, own, port)
-        (home / "respraft.toml").write_text(replaced(settings, self.names | names))
+        (home / "respraft.toml").write_text(replaced(f"{settings}[peer]\n", self.names | names))
 
     def add_to_main_site(self, line, *numbers):
         for number in numbers:
@@ -104,8 +104,13 @@ class Hosts:
 
     def members(self, number):
         words = f"127.0.0.{number}:{self.port}", "--cacert", self.directory / "authority.pem"
-        status = json.loads(respraft("status", "--json", *words, REDISCLI_AUTH=self.password).stdout)
-        return {each["id"]: each for each in status["members"]}
+
+        def members():
+            """On a busy host, a relay can delay a new connection for longer than the tool waits."""
+            status = json.loads(respraft("status", "--json", *words, REDISCLI_AUTH=self.password).stdout)
+            return status.get("members")
+
+        return {each["id"]: each for each in eventually(members)}
 
     def switch(self, to, away, leader_host):
         """Follow the steps with these ids."""

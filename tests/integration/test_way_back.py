@@ -94,13 +94,16 @@ def test_the_configured_password_counts_until_a_rule_sets_passwords(tmp_path):
         with cluster.client(1, password="second") as client:
             assert client.acl_users() == ["default"]
             client.execute_command("ACL", "SETUSER", "default", ">extra")
-        file.write_text("third")
         cluster.stop(1)
         cluster.start()
         assert accepted() == ["second", "extra"]
         notes = document("status", f"redis://:extra@{address(cluster, 1)}")["notes"]
         assert "client.requirepass of node 1 does not count" in str(notes)
         assert "client.requirepass of this node does not count" in cluster.log_text(1)
+        file.write_text("third")
+        cluster.stop(1)
+        cluster.start()
+        assert accepted() == ["third"]
 
 
 def test_the_status_names_each_file_that_the_stored_state_overrides(tmp_path):
