@@ -20,11 +20,13 @@ from tests.integration.cluster import PATIENT, REPOSITORY, Cluster
 from tests.integration.commands import address
 from tests.integration.eventually import eventually
 from tests.integration.ports import LOOPBACK, free_base
-from tests.integration.releases import COMMITS, code_of
+from tests.integration.releases import COMMITS, code_of, upgrade_from
 
 ROUTES: Final = ("/", "/status.json", "/login", "/metrics", "/livez", "/readyz", "/servez")
 
-every_release = pytest.mark.parametrize("release", [each for each in COMMITS if each >= "0.3.0"])
+every_release = pytest.mark.parametrize(
+    "release", [upgrade_from(each) for each in COMMITS if each >= "0.3.0"]
+)
 
 
 def declared(code: Path) -> set[str]:
