@@ -471,8 +471,7 @@ class AsyncClient(_Client[M]):
             stream: Stream = taken.connection
             try:
                 with contextlib.suppress(OSError, EOFError):
-                    is_closed = stream.reader.at_eof() or stream.writer.is_closing()
-                    if attempts.may_use(taken.lineage) and not is_closed:
+                    if attempts.may_use(taken.lineage) and not stream.is_closed():
                         if attempts.is_write and time.monotonic() - taken.since_s > CHECKED_S:
                             stream.send([b"PING"])
                             await stream.reply()

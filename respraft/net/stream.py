@@ -8,6 +8,7 @@ from typing import Any, Final, Self
 
 from respraft.net.client import Replies, Server, ServerError, packed
 from respraft.net.resolver import RESOLVER
+from respraft.net.socket_state import has_peer_closed
 from respraft.net.tls import Outgoing
 
 READ_BYTES: Final = 64 << 10
@@ -59,6 +60,14 @@ class Stream:
         if not (data := await self.reader.read(READ_BYTES)):
             raise EOFError
         self.replies.feed(data)
+
+    def is_closed(self) -> bool:
+        """Tell whether the connection has ended, even if the event loop has not run since."""
+        return (
+            self.reader.at_eof()
+            or self.writer.is_closing()
+            or has_peer_closed(self.writer.get_extra_info("socket"))
+        )
 
     async def close(self) -> None:
         """Close the connection at once."""

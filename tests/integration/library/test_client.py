@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import math
 import multiprocessing
 import shutil
 import socket
@@ -98,6 +99,17 @@ def test_a_client_follows_a_recovered_cluster_but_no_emptied_one(connect):
         with pytest.raises(respraft.Unreachable, match="restart this program"):
             call(Bank.add, "ada", 1)
         assert connect(cluster.addresses)(Bank.balance, "ada") == 0
+
+
+def test_a_write_avoids_a_connection_that_the_node_has_just_closed(connect, monkeypatch):
+    """The event loop of the client does not run between its calls, so only the kernel knows of the close."""
+    monkeypatch.setattr("respraft.library.client.CHECKED_S", math.inf)
+    with Cluster(Bank, size=1) as cluster:
+        call = connect(cluster.addresses)
+        assert call(Bank.add, "ada", 1) == 1
+        cluster.stop(1)
+        cluster.restart(1)
+        assert call(Bank.add, "ada", 1) == 2
 
 
 def test_a_write_without_a_reply_is_not_sent_again_but_a_read_is(connect):
