@@ -4,6 +4,7 @@ import asyncio
 import math
 import random
 import selectors
+from collections import deque
 from dataclasses import dataclass, field
 from pathlib import Path
 from types import SimpleNamespace
@@ -155,6 +156,8 @@ class Process:
         self.removed = self.can_form = self.listens = self.is_superseded = False
         self.listens_s = math.inf  # Since when.
         self._dialled_s: dict[int, float] = {}
+        self._sent: deque[tuple[Process, bytes]] = deque()
+        self.starts_alone = self.newest is not None and len(self.newest.members) == 1
         self.guard = ClusterGuard(self)
         self._tasks = [world.spawn(self._run())]
 
@@ -240,12 +243,15 @@ class Process:
         """The model's leader needs no answer."""
 
     def notify(self, to: int, data: bytes) -> None:
-        def arrive() -> None:
-            if self.world.reach(self.host, other.host.peer) is other:
-                other.guard.succession.on_bus_message(self.node_id, data[1:])
-
         if (other := self.links.get(to)) is not None:
-            self.world.loop.call_later(0.02, arrive)
+            self._sent.append((other, data))
+            self.world.loop.call_later(0.02, self._deliver)
+
+    def _deliver(self) -> None:
+        """A link keeps the order of its messages. Timers of the same instant have none."""
+        other, data = self._sent.popleft()
+        if self.world.reach(self.host, other.host.peer) is other:
+            other.guard.succession.on_bus_message(self.node_id, data[1:])
 
     def stop_serving(self, text: str) -> None:
         if not self.refused:

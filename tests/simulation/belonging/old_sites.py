@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from typing import Any, Final, NamedTuple
 
 from respraft.raft.quorum import Quorum
-from tests.simulation.belonging.hosts import Process
+from tests.simulation.belonging.hosts import Host, Process
 
 ELECTION_S: Final = 1.5
 
@@ -13,6 +13,12 @@ class Recovered(NamedTuple):
     parent: int
     member: int
     at_s: float
+
+
+def _is_listed(host: Host) -> bool:
+    """The model does not move members, so one at another address is part of no quorum."""
+    own = host.disk.configuration.member(host.disk.node_id)
+    return own is not None and own.peer == host.peer
 
 
 class OldSites:
@@ -51,7 +57,8 @@ class OldSites:
                 )
             for successor, recovery in self._successors(node) if node.serves else ():
                 first_s = min(each.listens_s for each in nodes if each.disk.origin == origin)
-                could_ask = max(successor.listens_s, self._cut_s) + 1 < first_s
+                # A copy from before its cluster grew learns only later whom to ask.
+                could_ask = max(successor.listens_s, self._cut_s) + 1 < first_s and not node.starts_alone
                 assert not (could_ask and self._has_stopped(recovery)), f"{name} serves before it has asked"
 
     def wrong_states(self, nodes: list[Process]) -> Iterator[str]:
@@ -72,7 +79,7 @@ class OldSites:
 
     def _note_stop(self, origin: int) -> None:
         hosts = [host for host in self._world.hosts if host.disk.origin == origin != 0]
-        running = {host.disk.node_id for host in hosts if host.process is not None}
+        running = {host.disk.node_id for host in hosts if host.process is not None and _is_listed(host)}
         if not any(Quorum(host.disk.configuration).has_quorum(running) for host in hosts):
             self._stopped_s[origin] = self._world.loop.time()
             self._led_s.pop(origin, None)

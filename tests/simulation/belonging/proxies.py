@@ -94,7 +94,8 @@ class SimulatedProxy:
         address = node.host.client
         self._probed[address] = node
         self._judge()
-        if status.leader:
+        is_outgrown = status.is_lone_founder and status.history == self.used and len(self._members) > 1
+        if status.leader and not is_outgrown:
             self._led_s[status.history] = self.now_s()
         if status.history == self.used != 0:
             self._reached.add(address)

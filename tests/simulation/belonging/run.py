@@ -359,6 +359,11 @@ class BelongingSimulation:
         leader = member.leading
         if not (member.serves and leader.serves and self.reach(leader.host, node.host.peer)):
             return False
+        # A repaired node replaces the member at its former address, which must have stopped.
+        note = REJOIN_NOTE.read(node.disk.path)
+        running = [each.peer for each in leader.newest.members if each.id in (leader.node_id, *leader.links)]
+        if note is not None and note.peer != node.host.peer and note.peer in running:
+            return False
         return leader.newest.member(leader.node_id).peer != node.host.peer
 
     # -- Accidents -------------------------------------------------------------------------------------

@@ -19,6 +19,12 @@ def test_accidents_leave_no_second_cluster_in_use():
     assert run_seed(0, kind=BelongingSimulation).trace_digest == results[0].trace_digest
 
 
+@pytest.mark.parametrize("seed", [1012, 1495, 1529, 1676, 1696])
+def test_old_copies_moved_disks_and_quick_restarts_raise_no_false_alarm(seed):
+    result = run_seed(seed, kind=BelongingSimulation)
+    assert result.passed, "\n".join([*result.last_events[-30:], result.failure])
+
+
 @pytest.mark.release
 @pytest.mark.parametrize("mutation", BELONGING_MUTATIONS, ids=lambda mutation: mutation.breaks)
 def test_the_simulator_finds_the_mutation(mutation):
