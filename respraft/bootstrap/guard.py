@@ -158,9 +158,12 @@ class ClusterGuard(Service):
         """See `facts.is_lone_founder`."""
         return founded_alone(self._node)
 
-    def is_young(self) -> bool:
-        """See `Decision.is_young`."""
-        return self._is_founding and self.is_lone_founder()
+    def check_takes_members(self) -> None:
+        """Raise ReplyError while this cluster may have to give way. A new member would not wait for that."""
+        if self._is_founding and self.is_lone_founder():
+            raise ReplyError("INPROG", "this node has just founded its cluster. Try again")
+        if self.succession.doubt:
+            raise ReplyError("INPROG", f"this node {self.succession.doubt}. Try again")
 
     def doubt_ends_soon(self) -> bool:
         """Tell whether clients should wait beyond their usual limit."""

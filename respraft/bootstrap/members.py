@@ -168,8 +168,8 @@ class Cluster:
         if isinstance(action, AddMember) and self.is_announcing():
             # The new member would wait for this node at its old address, and so block the move for ever.
             raise ReplyError("INPROG", "this node waits until its new addresses are stored. Try again")
-        if isinstance(action, AddMember) and self._guard.is_young():
-            raise ReplyError("INPROG", "this node has just founded its cluster. Try again")
+        if isinstance(action, AddMember):
+            self._guard.check_takes_members()
         if isinstance(action, RemoveMember):
             return self._later(self._remove(action, then))
         return self._change(action, then)

@@ -384,8 +384,7 @@ class Process:
             case ["RAFT.NODE", "ADD", node_id, peer, client, "INCARNATION", incarnation, *replaces]:
                 if not (self.works and self.leading.works):
                     raise ReplyError("CLUSTERDOWN", "no leader")
-                if self.guard.is_young():
-                    raise ReplyError("INPROG", "it has just founded its cluster")
+                self.guard.check_takes_members()
                 member = Member(int(node_id), peer, client, int(incarnation, 16), voter=True)
                 return self.leading.add(AddMember(member, int(replaces[1]) if replaces else 0))
         raise AssertionError(f"unexpected request: {words}")
