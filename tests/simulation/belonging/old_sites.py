@@ -30,6 +30,7 @@ class OldSites:
         self._leader_s: dict[int, float] = {}  # When it last had a leader.
         self._cut_s = 0.0  # When a host was last cut off.
         self._refusing: set[Process] = set()
+        self._linked: set[Process] = set()  # They have had a leader, so they can carry on its run.
 
     def recovered(self, origin: int, parent: int, member: int) -> None:
         self._recoveries[origin] = Recovered(parent, member, self._world.loop.time())
@@ -42,6 +43,7 @@ class OldSites:
         world, now_s = self._world, self._world.loop.time()
         if any(host.is_cut for host in world.hosts):
             self._cut_s = now_s
+        self._linked.update(node for node in nodes if node.leading is not None)
         self._leader_s |= {node.disk.origin: now_s for node in nodes if node.leading is node}
         led = [origin for origin, at_s in self._leader_s.items() if now_s - at_s < ELECTION_S]
         self._led_s = {origin: self._led_s.get(origin, now_s) for origin in led}
@@ -79,9 +81,15 @@ class OldSites:
 
     def _note_stop(self, origin: int) -> None:
         hosts = [host for host in self._world.hosts if host.disk.origin == origin != 0]
-        running = {host.disk.node_id for host in hosts if host.process is not None and _is_listed(host)}
-        if not any(Quorum(host.disk.configuration).has_quorum(running) for host in hosts):
+        running = [host for host in hosts if host.process is not None and _is_listed(host)]
+
+        def is_quorum(some: list[Host]) -> bool:
+            node_ids = {host.disk.node_id for host in some}
+            return any(Quorum(host.disk.configuration).has_quorum(node_ids) for host in hosts)
+
+        if not is_quorum(running):
             self._stopped_s[origin] = self._world.loop.time()
+        if not is_quorum([host for host in running if host.process in self._linked]):
             self._led_s.pop(origin, None)
             self._leader_s.pop(origin, None)
 

@@ -19,9 +19,14 @@ def test_accidents_leave_no_second_cluster_in_use():
     assert run_seed(0, kind=BelongingSimulation).trace_digest == results[0].trace_digest
 
 
-@pytest.mark.parametrize("seed", [1012, 1495, 1529, 1676, 1696])
+@pytest.mark.parametrize("seed", [724, 792, 1012, 1495, 1529, 1676, 1696])
 def test_old_copies_moved_disks_and_quick_restarts_raise_no_false_alarm(seed):
     result = run_seed(seed, kind=BelongingSimulation)
+    assert result.passed, "\n".join([*result.last_events[-30:], result.failure])
+
+
+def test_a_node_that_joins_a_restarted_old_site_does_not_serve():
+    result = run_seed(1827, kind=BelongingSimulation)
     assert result.passed, "\n".join([*result.last_events[-30:], result.failure])
 
 
