@@ -211,3 +211,64 @@ def test_a_restarted_node_without_a_leader_knows_the_last_password(cluster: Clus
         anonymous.info()
     with cluster.client(1, password=PASSWORD) as operator:
         assert operator.execute_command("RAFT.STATUS")
+
+
+def _start_behind(cluster: Cluster, *missed: str) -> None:
+    """Leave only node 3 running. It has the user `gone`, and lacks the `missed` commands."""
+    with cluster.client(3) as client:
+        client.execute_command("ACL SETUSER gone on >leaked ~* +@all")
+    assert cluster.stop(3) == 0
+    with cluster.client(1) as client:
+        for line in missed:
+            client.execute_command(*line.split())
+    cluster.kill(1, 2)
+    cluster.launch(3)
+    cluster.wait_listening(3)
+
+
+def test_a_restarted_node_shows_and_saves_no_outdated_user_or_setting(
+    make_cluster: ClusterFactory, tmp_path: Path
+) -> None:
+    file = tmp_path / "users.acl"
+    cluster = make_cluster(settings={"client": {"acl_file": str(file)}}).start()
+    _start_behind(cluster, "ACL DELUSER gone", "CONFIG SET set-max-intset-entries 7")
+    expected = {
+        "ACL USERS": [b"default"],
+        "ACL LIST": [b"user default on nopass sanitize-payload ~* &* +@all"],
+        "ACL GETUSER gone": None,
+        "ACL DRYRUN gone GET key": "error: ERR User 'gone' not found",
+        "ACL SAVE": b"OK",
+        "CONFIG GET set-max-intset-entries": [b"set-max-intset-entries", b"7"],
+    }
+    asking = {line: _send(cluster, 3, line) for line in expected}
+    assert not cluster.status(3)["leader_id"]
+    cluster.start(1, 2)
+    assert {line: each.read() for line, each in asking.items()} == expected
+    assert "gone" not in file.read_text()
+    for each in asking.values():
+        each.close()
+
+
+def test_a_node_that_is_behind_gives_a_new_user_nothing_of_a_deleted_one(cluster: Cluster) -> None:
+    _start_behind(cluster, "ACL DELUSER gone")
+    creator = _send(cluster, 3, "ACL SETUSER gone on >new +get")
+    assert not cluster.status(3)["leader_id"]
+    cluster.start(1, 2)
+    assert creator.read() == b"OK"
+    creator.send("AUTH gone leaked | ACL DRYRUN gone SET key value")
+    assert creator.read().startswith("error: WRONGPASS")
+    assert b"no permissions to run the 'set' command" in creator.read()
+    creator.close()
+
+
+def test_a_restarted_node_that_finds_no_leader_shows_its_users_but_does_not_save_them(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    file = tmp_path / "users.acl"
+    cluster.configure(3, client={"acl_file": str(file), "park_ms": 100})
+    _start_behind(cluster)
+    with cluster.client(3) as client:
+        assert client.acl_users() == ["default", "gone"]
+        with pytest.raises(redis.exceptions.ClusterDownError):
+            client.acl_save()
+    assert not file.exists()

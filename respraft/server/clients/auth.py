@@ -159,7 +159,7 @@ class Accounts(EffectReceiver):
         self._expel = expel
         self._describe = describe
         self._keeps_channels = keeps_channels
-        self._has_caught_up = has_caught_up
+        self.has_caught_up: Final = has_caught_up
         self._flush = flush
         self._now_ms = now_ms
         self._wall_ms = wall_ms
@@ -276,7 +276,7 @@ class Accounts(EffectReceiver):
     def present(self, name: bytes) -> User | None:
         """Return a user that is known or about to be stored, or None. This reads no other user's name."""
         if name in self._provisional:
-            return self._provisional[name] or self._of_configuration
+            return self.unstored(name)
         users = self._users()
         user = users[name]
         if name != DEFAULT:
@@ -288,6 +288,12 @@ class Accounts(EffectReceiver):
         if self._merged is None or self._merged[0] is not user:
             self._merged = user, with_passwords_of(self._of_configuration, user)
         return self._merged[1]
+
+    def unstored(self, name: bytes) -> User:
+        """Return what a user begins with if the cluster has stored no rules for it."""
+        if name == DEFAULT or name in self._provisional:
+            return self._provisional.get(name) or self._of_configuration
+        return User(name)
 
     @property
     def has_configured_password(self) -> bool:
@@ -449,7 +455,7 @@ class Accounts(EffectReceiver):
         """Call `renew` if the rules have changed since the last time. Call this after applying entries."""
         if self._users().changes != self._known:
             self.renew()
-        if self._catching_up and self._has_caught_up():
+        if self._catching_up and self.has_caught_up():
             self._catching_up = False
             self._early.clear()
 

@@ -36,6 +36,7 @@ from respraft.resp.errors import ReplyError, quoted, wrong_subcommand
 from respraft.resp.replies import OK, Reply, SetReply
 from respraft.server.clients.auth import LogEntry
 from respraft.server.commands.acl_file import UserLines
+from respraft.server.commands.shared_state import with_current_state
 from respraft.server.commands.views import Ask, ClientView, LocalReply, ServerView
 from respraft.storage.directory import MountedFile, new_file
 
@@ -97,9 +98,10 @@ def setuser(server: ServerView, _client: ClientView, args: Args) -> LocalReply:
 def rule_changes(server: ServerView, name: bytes, rules: Sequence[bytes]) -> list[Args]:
     """Return the commands that change the rules of a user. Raise ReplyError if a rule is wrong."""
     user = server.accounts.present(name) or User(name)
-    base = user.text()
-    stored_form(changed(load_user(name, base, compat=server.compat), rules, known_only=True))
-    command = [b"ACL", b"SETUSER", name, base, *map(_without_password, rules)]
+    stored_form(changed(load_user(name, user.text(), compat=server.compat), rules, known_only=True))
+    # The user may be deleted before the entry is applied. Then its old rules must not come back.
+    base = user if user.stops_older_nodes else server.accounts.unstored(name)
+    command = [b"ACL", b"SETUSER", name, base.text(), *map(_without_password, rules)]
     if user.stops_older_nodes:  # They cannot change this user. But they can create it anew.
         return [[b"ACL", b"DELUSER", name], command]
     return [command]
@@ -114,6 +116,7 @@ def deluser(server: ServerView, _client: ClientView, args: Args) -> LocalReply:
 
 
 @command("ACL|GETUSER", arity=3, flags=_FLAGS)
+@with_current_state
 def getuser(server: ServerView, _client: ClientView, args: Args) -> Reply:
     """Return the rules of a user, or nil."""
     user = server.accounts[args[2]]
@@ -126,12 +129,14 @@ def getuser(server: ServerView, _client: ClientView, args: Args) -> Reply:
 
 
 @command("ACL|LIST", arity=2, flags=_FLAGS)
+@with_current_state
 def list_(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """Return the rules of all users."""
     return [_line(user, _payloads(server)) for user in server.accounts.all()]
 
 
 @command("ACL|USERS", arity=2, flags=_FLAGS)
+@with_current_state
 def users(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """Return the names of all users."""
     return [user.name for user in server.accounts.all()]
@@ -173,6 +178,7 @@ def genpass(_server: ServerView, _client: ClientView, args: Args) -> Reply:
 
 
 @command("ACL|DRYRUN", arity=-4, flags=_FLAGS, elements_max=NAMES_MAX)
+@with_current_state
 def dryrun(server: ServerView, client: ClientView, args: Args) -> Reply:
     """Tell whether a user may run a command."""
     user = server.accounts[args[2]]
@@ -217,6 +223,10 @@ def log(server: ServerView, _client: ClientView, args: Args) -> Reply:
 def save(server: ServerView, _client: ClientView, _args: Args) -> LocalReply:
     """Write the users to `client.acl_file` of this node. The cluster keeps them without it."""
     path = _file(server)
+    return Ask(lambda _replies: _save(server, path))  # ACL LOAD would bring outdated users back.
+
+
+def _save(server: ServerView, path: Path) -> LocalReply:
     everybody = server.accounts.all()
     for user in everybody:
         if _line(user).split() != _line(user).split(b" "):

@@ -12,7 +12,7 @@ refuse a cluster in which a slot has no master. A group that may not serve names
 import hashlib
 from collections.abc import Callable
 from functools import wraps
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 from respraft.config import parse_address
 from respraft.engine.catalog.definition import ADMIN, LOADING, STALE, Args, command
@@ -22,11 +22,9 @@ from respraft.raft.message import NOBODY
 from respraft.resp.errors import ReplyError, no_leader, quoted
 from respraft.resp.replies import Reply, Verbatim
 from respraft.server.commands.standalone import no_cluster
-from respraft.server.commands.views import Ask, ClientView, LocalReply, ServerView
+from respraft.server.commands.views import Ask, ClientView, Local, LocalReply, ServerView
 from respraft.services.groups import card_of
 from respraft.sharding.standing import Standing
-
-Local: TypeAlias = Callable[[ServerView, ClientView, Args], LocalReply]
 
 _HELP: Final = (
     "COUNTKEYSINSLOT <slot>",

@@ -18,16 +18,15 @@ from respraft.engine.catalog.definition import ADMIN, LOADING, NO_SCRIPT, STALE,
 from respraft.engine.catalog.documentation import help_reply
 from respraft.engine.parsing.glob import compile_glob
 from respraft.keyspace.settings import LONG_TIMEOUT, has_setting
-from respraft.raft.message import NOBODY
 from respraft.resp.errors import ReplyError, quoted, syntax_error
 from respraft.resp.replies import OK, Reply
 from respraft.runtime.deferred import Deferred
 from respraft.server.commands.acl import change_shared, rule_changes
 from respraft.server.commands.settings import SETTINGS, rewrite
-from respraft.server.commands.views import Ask, ClientView, LocalReply, ServerView, after
+from respraft.server.commands.shared_state import when_current
+from respraft.server.commands.views import ClientView, LocalReply, ServerView, after
 from respraft.server.pubsub.keyspace_notifications import SETTING as NOTIFICATIONS
 from respraft.server.pubsub.keyspace_notifications import present_setting, to_number
-from respraft.status.node_status import NodeState
 
 _IF_SHARDED: Final = {"cluster-enabled": "yes", "databases": "1"}
 
@@ -77,10 +76,9 @@ def get(server: ServerView, client: ClientView, args: Args) -> LocalReply:
 
 
 def _get(server: ServerView, wanted: dict[bytes, str]) -> LocalReply:
-    if all(name in SETTINGS for name in wanted.values()) or not _has_leader(server):
+    if all(name in SETTINGS for name in wanted.values()):
         return _values(server, wanted)
-    # Behind a barrier, the node knows all changes that were acknowledged before it.
-    return Ask(lambda _replies: _values(server, wanted))
+    return when_current(server, lambda: _values(server, wanted))
 
 
 @command("CONFIG|SET", arity=-4, flags=ADMIN | NO_SCRIPT | LOADING | STALE, differs=True)
@@ -159,11 +157,6 @@ def resetstat(server: ServerView, _client: ClientView, _args: Args) -> Reply:
 def help_(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """Explain the subcommands."""
     return help_reply("CONFIG", _HELP, server.compat)
-
-
-def _has_leader(server: ServerView) -> bool:
-    status = server.stats.raft_status()
-    return status.state is NodeState.UP and status.leader_id != NOBODY
 
 
 def _names(server: ServerView) -> list[str]:

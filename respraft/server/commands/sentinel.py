@@ -21,8 +21,8 @@ from respraft.engine.catalog.documentation import argument, help_reply, own_comm
 from respraft.resp.errors import ReplyError, unknown_command
 from respraft.resp.quoting import info_value
 from respraft.resp.replies import NULL_ARRAY, Reply, SimpleString
-from respraft.server.commands.cluster import Local, host_and_port, node_name, with_certain_leader
-from respraft.server.commands.views import ClientView, LocalReply, ServerView, after
+from respraft.server.commands.cluster import host_and_port, node_name, with_certain_leader
+from respraft.server.commands.views import ClientView, Local, LocalReply, ServerView, after
 from respraft.status.node_status import MemberStatus, NodeStatus
 
 MASTER_NAME: Final = b"mymaster"

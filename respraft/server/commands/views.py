@@ -269,3 +269,7 @@ class ServerView(Protocol):
     def reconfigure(self, config: Config) -> None:
         """Use a configuration that CONFIG SET has changed."""
         ...
+
+
+Local: TypeAlias = Callable[[ServerView, ClientView, Args], LocalReply]
+"""The function of a local command."""
