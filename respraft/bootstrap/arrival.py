@@ -286,7 +286,10 @@ async def regroup(node: ConsensusNode[Any], cluster: Cluster, others: Sequence[F
     for other in others:
         member = Member(other.id, other.peer, other.client, 0, voter=True)
         while not _is_known(node, member):
-            reply = await reply_of(cluster.change(AddMember(member), lambda _done: OK))
+            try:
+                reply = await reply_of(cluster.change(AddMember(member), lambda _done: OK))
+            except ReplyError as error:
+                reply = error
             if isinstance(reply, ReplyError):
                 if reply.text != logged and reply.code != "INPROG":
                     logged = reply.text

@@ -50,6 +50,7 @@ _REMEDIES: Final = (
     ),
     ("NOCLUSTER No Raft", EXIT_FAILED, "That node is no member. Name another one"),
     ("TIMEOUT", EXIT_FAILED, f"The change may still happen: {_LOOK} it"),
+    ("INPROG this node", EXIT_FAILED, "That node is ready in a few seconds"),
     ("INPROG", EXIT_FAILED, f"{_LOOK} that change"),
     ("IDUSED", EXIT_WRONG, "Leave out --id, and node.id in the configuration of the new node"),
     ("UNREACHABLE", EXIT_FAILED, "Check the peer address of the new node, and its cluster secret"),
