@@ -174,7 +174,7 @@ def _backups(server: Server, reports: Reports) -> Iterator[Service]:
     environment = BackupEnvironment(config.node.data_dir, reports.backups)
     if config.backup.directory:
         schedule = BackupSchedule(server.node, environment)
-    server.admin.backup_schedule = service = schedule or StoppedBackups(config, environment)
+    server.admin.backup_schedule = service = schedule or StoppedBackups(server.node, environment)
     yield service
     server.groups.branch = lambda: reports.branch(schedule.status() if schedule else None)
 

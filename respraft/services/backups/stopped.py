@@ -5,14 +5,16 @@ Its data directory remembers the last one (`backup/ownership.py`), so this needs
 
 import logging
 from contextlib import suppress
-from typing import Final
+from typing import Any, Final
 
 from msgspec.structs import replace
 
 from respraft.backup.losses import note_end
 from respraft.backup.ownership import Memory
 from respraft.backup.place import difference
-from respraft.config import Config, ConfigError
+from respraft.backup.retention import OwnBackups
+from respraft.config import ConfigError
+from respraft.node.node import ConsensusNode
 from respraft.runtime.services import Service
 from respraft.services.backups.environment import BackupEnvironment
 from respraft.services.backups.ownership_check import OWNERSHIP_NOTE
@@ -28,8 +30,8 @@ class StoppedBackups(Service):
 
     name = "backups"
 
-    def __init__(self, config: Config, environment: BackupEnvironment) -> None:
-        self._config = config
+    def __init__(self, node: ConsensusNode[Any], environment: BackupEnvironment) -> None:
+        self._node = node
         self._environment = environment
         self._outside = environment.outside("the former backup.directory")
         self._disk = environment.outside(str(environment.memory()))
@@ -57,9 +59,11 @@ class StoppedBackups(Service):
 
     def _note_end(self, memory: Memory) -> None:
         """A copy of the node does not speak for the backups of its original."""
-        environment = self._environment
-        is_copy = difference(memory.place, environment.place(self._config))
-        if memory.backup and not is_copy and (directory := environment.path_at(memory.directory)):
-            last = directory / memory.backup
-            if last.is_file():
-                note_end(last, memory.history)
+        node, environment = self._node, self._environment
+        is_copy = difference(memory.place, environment.place(node.config))
+        if not is_copy and (directory := environment.path_at(memory.directory)):
+            # The node may have stopped before it could remember its last backup.
+            trunk = memory.trunk if memory.branchings else ""
+            own = OwnBackups(directory, node.cluster_id, node.node_id, memory.history, trunk=trunk)
+            for last in own.look(self._outside.note_progress, tidies=False)[-1:]:
+                note_end(last.file, memory.history)

@@ -7,10 +7,12 @@ import time
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from respraft.backup.coverage import Coverage
 from respraft.backup.paths import backup_path
 from respraft.backup.reader import Reader
+from respraft.services.backups.ownership_check import OWNERSHIP_NOTE
 from tests.integration.cluster import Cluster
 from tests.integration.commands import in_process
 from tests.integration.eventually import eventually
@@ -87,3 +89,18 @@ def test_one_answer_accepts_stopped_backups_until_they_resume(tmp_path):
         eventually(lambda: has_stopped(place, 3000), what="the backups resume")
         assert not has_stopped(place, 1000), "the new backup records the longer interval"
         assert "backups_stopped" in found(restart(cluster))
+
+
+def test_the_answer_covers_a_last_backup_that_the_node_has_not_remembered(tmp_path):
+    place = accept_data_disk(tmp_path / "saved")
+    with Cluster(tmp_path, nodes=1) as cluster:
+        cluster.configure(1, backup={"directory": str(place), "interval_s": 1})
+        cluster.start()
+        eventually(lambda: "restorable" in found(cluster))
+        cluster.stop(1)
+        data = cluster.nodes[1].data
+        OWNERSHIP_NOTE.write(data, replace(OWNERSHIP_NOTE.read(data), backup=""))
+        cluster.configure(1)
+        assert has_stopped(place, 10)
+        follow_advice(cluster.start(), "backups_stopped")
+        assert not has_stopped(place, 10)
