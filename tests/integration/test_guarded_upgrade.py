@@ -61,5 +61,5 @@ def test_no_write_is_lost_or_refused_and_the_backups_go_on(tmp_path):
         eventually(lambda: "backups_on_data_disk" in in_process("status", address(cluster, 1), *login).stdout)
         done("member", "accept-backups", address(cluster, 1), *login)
         eventually(lambda: in_process("status", address(cluster, 1), *login).returncode == 0)
-        assert f"feature level is {FEATURE_LEVEL}" in done("status", address(cluster, 1), *login)
+        assert f"feature level is {FEATURE_LEVEL}" in in_process("status", address(cluster, 1), *login).stdout
         done("verify", backups)

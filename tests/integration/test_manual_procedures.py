@@ -76,7 +76,9 @@ def ask_host(directory, port, number, *command):
     password = (directory / "client_password").read_text().strip()
     tls = {"ssl": True, "ssl_ca_certs": str(directory / "authority.pem")}
     try:
-        with redis.Redis(f"127.0.0.{number}", port, password=password, retry=None, **tls) as client:
+        with redis.Redis(
+            f"127.0.0.{number}", port, password=password, retry=None, socket_timeout=60, **tls
+        ) as client:
             return client.execute_command(*command)
     except redis.RedisError:
         return None

@@ -46,7 +46,7 @@ class Node:
         self.data.mkdir()
 
     def ask(self, *words):
-        with redis.Redis(LOOPBACK, self.port, password=PASSWORD, retry=None) as client:
+        with redis.Redis(LOOPBACK, self.port, password=PASSWORD, retry=None, socket_timeout=60) as client:
             return client.execute_command(*words)
 
     def logs(self, text):

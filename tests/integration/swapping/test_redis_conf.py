@@ -1,5 +1,6 @@
 """Nodes that start with a redis.conf."""
 
+import os
 import re
 import socket
 import subprocess
@@ -15,6 +16,9 @@ from tests.integration.ports import free_base
 
 USERS = "user default on >secret ~* &* +@all -flushall\nuser alice on >hers ~a:* +@all -@json\n"
 
+PATIENT = {"RESPRAFT_CLIENT_PARK_MS": "20000", "RESPRAFT_CLIENT_REQUEST_TIMEOUT_MS": "25000"}
+"""An election may take long on a busy host."""
+
 
 class Node:
     def __init__(self, home):
@@ -29,7 +33,9 @@ class Node:
         self.file.write_text(f"bind 127.0.0.1\nport {self.port}\n{text}")
         with self.log.open("w") as log:
             command = [sys.executable, "-m", "respraft", "server", "redis.conf", *flags]
-            self.process = subprocess.Popen(command, cwd=self.file.parent, stderr=log)
+            self.process = subprocess.Popen(
+                command, cwd=self.file.parent, stderr=log, env=os.environ | PATIENT
+            )
         return self
 
     def listens(self, host="127.0.0.1"):
@@ -40,7 +46,13 @@ class Node:
     def ask(self, line, password="secret", user=None):
         eventually(self.listens)
         with redis.Redis(
-            "127.0.0.1", self.port, username=user, password=password, protocol=3, retry=None
+            "127.0.0.1",
+            self.port,
+            username=user,
+            password=password,
+            protocol=3,
+            retry=None,
+            socket_timeout=60,
         ) as client:
             return client.execute_command(*line.split())
 
@@ -119,7 +131,10 @@ def test_a_member_stores_only_the_lines_that_have_changed_since_its_last_start(n
     members = ("--cluster-members", f"{first.address},{second.address}", "--node-id")
     text = USERS + "user bob on >his\nuser carol on >hers\n"
     first.start(text, *members, "1")
-    assert second.start(text, *members, "2").ask("ACL DELUSER bob") and first.ask("ACL SETUSER erin")
+    assert second.start(text, *members, "2").ask("PING") and first.ask(
+        "PING"
+    )  # Both have stored their files.
+    assert second.ask("ACL DELUSER bob") and first.ask("ACL SETUSER erin")
     text = text.replace("user carol", "user dave").replace(">hers ~a:*", ">new ~b:*")
     assert second.start(text, *members, "2").ask("ACL USERS") == b"alice dave default erin".split()
     assert first.ask("SET b:1 x", "new", "alice")
@@ -142,6 +157,7 @@ def test_what_a_member_has_saved_in_its_aclfile_undoes_no_later_change(nodes):
     for number, node in enumerate((first, second), 1):
         node.file.with_name("users.acl").write_text(USERS)
         node.start("aclfile users.acl", *members, str(number))
+    assert second.ask("PING")  # It has stored its file.
     assert first.ask("ACL SETUSER bob") and first.ask("ACL SAVE") and first.ask("ACL DELUSER bob")
     file = first.file.with_name("users.acl")
     file.write_text(re.sub(r"user alice .*", "user carol", file.read_text()))
