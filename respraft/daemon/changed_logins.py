@@ -95,6 +95,8 @@ class ChangedLogins(Service):
     async def _store_password(self) -> None:
         server, accounts = self._server, self._server.accounts
         await until(lambda: server.replica.has_session, LOOK_S)
+        if accounts.has_new_password and server.machine.stores_users():
+            await server.groups.catch_up()
         password = self._password
         if accounts.has_new_password and accounts.stores_other_password:
             rules = b"resetpass", b">" + server.node.config.client.requirepass.encode()

@@ -385,20 +385,20 @@ class Groups(Service, EffectReceiver):
         for command in commands:
             await self.run(command)
 
+    async def catch_up(self) -> Reply:
+        """Return OK when this node has all acknowledged changes of users and settings. Raises ReplyError."""
+        if self._slots() is None:
+            await self.run(SHARED)
+        if self._slots() is not None:
+            newest = msgpack.decode(await self._ask_first_group(VERSIONS), type=Versions)
+            if newest.shared > self.shard_map().shared_version:
+                await self.run([b"SHARD", b"SHARE", await self._ask_first_group(SHARED)])
+        return OK
+
     async def change_shared(self, commands: Sequence[Args]) -> Reply:
         """Change users or settings in group 1. Return the last reply when the groups that answer have it."""
         present = self.shard_map()
-        await self.run(VERSIONS)  # A removed or cut-off node has old users, so it must not speak for them.
-        end_s = self.now_s() + REPLY_S
-        while (standing := self.standing()) is not Standing.SERVING:
-            if standing is not Standing.ASKING or self.now_s() >= end_s:
-                raise ReplyError("CLUSTERDOWN", self.obstacle())
-            await asyncio.sleep(CARD_S)
-        try:
-            await self._send(FIRST_GROUP, VERSIONS)
-        except ReplyError as error:
-            text = f"group {FIRST_GROUP} keeps the users and settings, and does not answer: {error.text}"
-            raise ReplyError("CLUSTERDOWN", f"{text}. Nothing was changed") from None
+        await self._ask_first_group(VERSIONS)
         reply: Reply = OK
         try:
             for command in commands:
@@ -433,6 +433,19 @@ class Groups(Service, EffectReceiver):
 
     def _spawn(self, work: Coroutine[None, None, None]) -> None:
         self._tasks.spawn(work)
+
+    async def _ask_first_group(self, read: Args) -> Any:
+        await self.run(VERSIONS)  # A removed or cut-off node has old users, so it must not speak for them.
+        end_s = self.now_s() + REPLY_S
+        while (standing := self.standing()) is not Standing.SERVING:
+            if standing is not Standing.ASKING or self.now_s() >= end_s:
+                raise ReplyError("CLUSTERDOWN", self.obstacle())
+            await asyncio.sleep(CARD_S)
+        try:
+            return await self._send(FIRST_GROUP, read)
+        except ReplyError as error:
+            text = f"group {FIRST_GROUP} keeps the users and settings, and does not answer: {error.text}"
+            raise ReplyError("CLUSTERDOWN", f"{text}. Nothing was changed") from None
 
     async def _all_agree(self) -> bool:
         present = self.shard_map()

@@ -422,6 +422,14 @@ class Accounts(EffectReceiver):
 
         return check_access
 
+    def refusal(self, client: Account, args: Args) -> ReplyError | None:
+        """Return the error for a command that a client may not run, and note it."""
+        refusal = self.check_for(client)(args)
+        if not isinstance(refusal, ReplyError):
+            return None
+        self.note_refused(client, args)
+        return refusal
+
     def note_refused(self, client: Account, args: Args) -> None:
         """Note a command that a client gets an error for, if the rules are the reason."""
         definition = self._table_for(client).check(args)

@@ -36,8 +36,8 @@ from respraft.resp.errors import ReplyError, quoted, wrong_subcommand
 from respraft.resp.replies import OK, Reply, SetReply
 from respraft.server.clients.auth import LogEntry
 from respraft.server.commands.acl_file import UserLines
-from respraft.server.commands.shared_state import with_current_state
-from respraft.server.commands.views import Ask, ClientView, LocalReply, ServerView
+from respraft.server.commands.shared_state import shows_shared, when_current
+from respraft.server.commands.views import Ask, ClientView, LocalReply, Postponed, ServerView
 from respraft.storage.directory import MountedFile, new_file
 
 PASSWORD_BITS_MAX: Final = 4096
@@ -88,11 +88,11 @@ RULES_MAX: Final = 5000
 
 
 @command("ACL|SETUSER", arity=-3, flags=_FLAGS, elements_max=RULES_MAX, differs=True)
-def setuser(server: ServerView, _client: ClientView, args: Args) -> LocalReply:
+def setuser(server: ServerView, _client: ClientView, args: Args) -> Postponed:
     """Create or change a user on all nodes. It survives restarts."""
     if has_spaces(args[2]):
         raise ReplyError("ERR", "Usernames can't contain spaces or null characters")
-    return change_shared(server, rule_changes(server, args[2], args[3:]))
+    return when_current(server, lambda: change_shared(server, rule_changes(server, args[2], args[3:])))
 
 
 def rule_changes(server: ServerView, name: bytes, rules: Sequence[bytes]) -> list[Args]:
@@ -108,15 +108,15 @@ def rule_changes(server: ServerView, name: bytes, rules: Sequence[bytes]) -> lis
 
 
 @command("ACL|DELUSER", arity=-3, flags=_FLAGS, differs=True)
-def deluser(server: ServerView, _client: ClientView, args: Args) -> LocalReply:
+def deluser(server: ServerView, _client: ClientView, args: Args) -> Postponed:
     """Delete users on all nodes and close their connections. Return how many there were."""
     if DEFAULT in args[2:]:
         raise ReplyError("ERR", "The 'default' user cannot be removed")
-    return change_shared(server, [[b"ACL", b"DELUSER", *args[2:]]])
+    return when_current(server, lambda: change_shared(server, [[b"ACL", b"DELUSER", *args[2:]]]))
 
 
 @command("ACL|GETUSER", arity=3, flags=_FLAGS)
-@with_current_state
+@shows_shared
 def getuser(server: ServerView, _client: ClientView, args: Args) -> Reply:
     """Return the rules of a user, or nil."""
     user = server.accounts[args[2]]
@@ -129,14 +129,14 @@ def getuser(server: ServerView, _client: ClientView, args: Args) -> Reply:
 
 
 @command("ACL|LIST", arity=2, flags=_FLAGS)
-@with_current_state
+@shows_shared
 def list_(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """Return the rules of all users."""
     return [_line(user, _payloads(server)) for user in server.accounts.all()]
 
 
 @command("ACL|USERS", arity=2, flags=_FLAGS)
-@with_current_state
+@shows_shared
 def users(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """Return the names of all users."""
     return [user.name for user in server.accounts.all()]
@@ -178,7 +178,7 @@ def genpass(_server: ServerView, _client: ClientView, args: Args) -> Reply:
 
 
 @command("ACL|DRYRUN", arity=-4, flags=_FLAGS, elements_max=NAMES_MAX)
-@with_current_state
+@shows_shared
 def dryrun(server: ServerView, client: ClientView, args: Args) -> Reply:
     """Tell whether a user may run a command."""
     user = server.accounts[args[2]]
@@ -220,10 +220,10 @@ def log(server: ServerView, _client: ClientView, args: Args) -> Reply:
 
 
 @command("ACL|SAVE", arity=2, flags=_FLAGS, differs=True)
-def save(server: ServerView, _client: ClientView, _args: Args) -> LocalReply:
+def save(server: ServerView, _client: ClientView, _args: Args) -> Postponed:
     """Write the users to `client.acl_file` of this node. The cluster keeps them without it."""
     path = _file(server)
-    return Ask(lambda _replies: _save(server, path))  # ACL LOAD would bring outdated users back.
+    return when_current(server, lambda: _save(server, path))  # ACL LOAD would bring outdated users back.
 
 
 def _save(server: ServerView, path: Path) -> LocalReply:
@@ -268,11 +268,15 @@ async def _write(server: ServerView, path: Path, text: bytes) -> Reply:
 
 
 @command("ACL|LOAD", arity=2, flags=_FLAGS, differs=True)
-def load(server: ServerView, _client: ClientView, _args: Args) -> LocalReply:
+def load(server: ServerView, _client: ClientView, _args: Args) -> Postponed:
     """Replace the users of all nodes by those in `client.acl_file` of this node."""
     path = _file(server)
-    content = server.groups.later(_read(server, path))
-    return Ask(lambda replies: _load(server, path, replies[0]), awaited=content)
+
+    def read() -> Ask:
+        content = server.groups.later(_read(server, path))
+        return Ask(lambda replies: _load(server, path, replies[0]), awaited=content)
+
+    return when_current(server, read)
 
 
 async def _read(server: ServerView, path: Path) -> Reply:

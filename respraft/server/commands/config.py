@@ -7,6 +7,7 @@ others belong to this node (`settings.py`). They last until the node stops, unle
 import logging
 from collections.abc import Iterator
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -23,8 +24,8 @@ from respraft.resp.replies import OK, Reply
 from respraft.runtime.deferred import Deferred
 from respraft.server.commands.acl import change_shared, rule_changes
 from respraft.server.commands.settings import SETTINGS, rewrite
-from respraft.server.commands.shared_state import when_current
-from respraft.server.commands.views import ClientView, LocalReply, ServerView, after
+from respraft.server.commands.shared_state import wait_to_show, when_current
+from respraft.server.commands.views import ClientView, LocalReply, Postponed, ServerView, after
 from respraft.server.pubsub.keyspace_notifications import SETTING as NOTIFICATIONS
 from respraft.server.pubsub.keyspace_notifications import present_setting, to_number
 
@@ -76,17 +77,26 @@ def get(server: ServerView, client: ClientView, args: Args) -> LocalReply:
 
 
 def _get(server: ServerView, wanted: dict[bytes, str]) -> LocalReply:
-    if all(name in SETTINGS for name in wanted.values()):
+    is_own = all(name in SETTINGS and name != NOTIFICATIONS for name in wanted.values())
+    if is_own or (wait := wait_to_show(server)) is None:
         return _values(server, wanted)
-    return when_current(server, lambda: _values(server, wanted))
+    return after(wait, lambda reply: reply if isinstance(reply, ReplyError) else _values(server, wanted))
 
 
 @command("CONFIG|SET", arity=-4, flags=ADMIN | NO_SCRIPT | LOADING | STALE, differs=True)
-def set_(server: ServerView, _client: ClientView, args: Args) -> LocalReply:
+def set_(server: ServerView, _client: ClientView, args: Args) -> LocalReply | Postponed:
     """Change settings, all or none. Some apply to all nodes, and many accept only their fixed value."""
     if len(args) % 2:
         raise syntax_error()
     changes = dict(zip(_checked(_names(server), args[2::2]), args[3::2], strict=True))
+    if not _writes_for(server, changes):
+        return _change_own(server, changes)
+    change_own = partial(_change_own, server, changes)
+    return when_current(server, lambda: change_shared(server, _writes_for(server, changes), change_own))
+
+
+def _writes_for(server: ServerView, changes: dict[str, bytes]) -> list[Args]:
+    """Check all changes. Return the commands for those that go through the log."""
     writes: list[Args] = []
     shared: Args = []
     for name, value in changes.items():
@@ -105,9 +115,7 @@ def set_(server: ServerView, _client: ClientView, args: Args) -> LocalReply:
             shared += [known_name.encode(), b"%d" % parse_setting(name, value, REPLICATED[known_name])]
     if shared:
         writes.append([b"CONFIG", b"SET", *shared])
-    if not writes:
-        return _change_own(server, changes)
-    return change_shared(server, writes, lambda: _change_own(server, changes))
+    return writes
 
 
 @command("CONFIG|REWRITE", arity=2, flags=ADMIN | NO_SCRIPT | LOADING | STALE, differs=True)

@@ -6,15 +6,18 @@ the order of the client's commands. For example, SELECT applies to later command
 A local command is a function `fn(server, client, args) -> LocalReply` with the views of `views.py`.
 """
 
+from collections.abc import Callable
 from functools import partial
 
 from respraft.engine.access import admit
+from respraft.engine.acl.rules import User
 from respraft.engine.catalog.definition import Args, Definition, Kind
 from respraft.engine.multi import NAME as TRANSACTION
 from respraft.resp.errors import ReplyError
+from respraft.resp.replies import Reply
 from respraft.runtime.deferred import Deferred
 from respraft.server.clients.multi import HELD
-from respraft.server.commands.views import Ask, ClientView, LocalReply, ServerView, after
+from respraft.server.commands.views import Ask, ClientView, LocalReply, Postponed, ServerView, after
 
 
 def execute(server: ServerView, client: ClientView, args: Args, definition: Definition) -> LocalReply:
@@ -38,7 +41,7 @@ def execute(server: ServerView, client: ClientView, args: Args, definition: Defi
     assert function is not None, "a command that only has subcommands is refused by its number of arguments"
     start_s = stats.meter.clock_s()
     try:
-        reply: LocalReply = (
+        reply: LocalReply | Postponed = (
             function(None, args) if definition.kind is Kind.ANYWHERE else function(server, client, args)
         )
     except ReplyError as error:
@@ -47,6 +50,42 @@ def execute(server: ServerView, client: ClientView, args: Args, definition: Defi
         server.drivers.note(client, definition.name, server.now_ms)
         if slots is None and not (client.at_sentinel or server.is_standalone(client)):
             server.drivers.advise(client, server.config.client)
+    if isinstance(reply, Postponed):
+        return after(reply.wait, partial(_begin, server, client, args, definition, client.user, reply.begin))
+    return _record(server, client, args, definition, reply, start_s)
+
+
+def _begin(
+    server: ServerView,
+    client: ClientView,
+    args: Args,
+    definition: Definition,
+    user: User,
+    begin: Callable[[], LocalReply],
+    waited: Reply,
+) -> LocalReply:
+    """Continue a postponed command, which the rules of `user` have allowed."""
+    if client.user is not user and (denial := server.accounts.refusal(client, args)) is not None:
+        server.stats.meter.of(definition.name).rejected += 1
+        return denial
+    start_s = server.stats.meter.clock_s()
+    try:
+        reply: LocalReply = waited if isinstance(waited, ReplyError) else begin()
+    except ReplyError as error:
+        reply = error.caught()
+    return _record(server, client, args, definition, reply, start_s)
+
+
+def _record(
+    server: ServerView,
+    client: ClientView,
+    args: Args,
+    definition: Definition,
+    reply: LocalReply,
+    start_s: float,
+) -> LocalReply:
+    """Count a command that has begun, and let the audit trail follow it."""
+    stats = server.stats
     if not _runs_later(definition, reply):
         stats.slow_log.count_local(client, definition, args, start_s)
         stats.meter.count_failure(definition, reply)

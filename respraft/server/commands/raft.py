@@ -26,7 +26,8 @@ from respraft.replica.membership.reconfiguration import ChangeDone
 from respraft.resp.errors import ReplyError, syntax_error, wrong_arity
 from respraft.resp.replies import OK, Reply
 from respraft.runtime.deferred import Deferred
-from respraft.server.commands.views import ClientView, LocalReply, ServerView, after
+from respraft.server.commands.shared_state import after_start
+from respraft.server.commands.views import ClientView, LocalReply, Postponed, ServerView, after
 from respraft.status.node_status import MemberStatus, SnapshotStatus
 
 _HELP: Final = (
@@ -182,9 +183,11 @@ def cluster(server: ServerView, _client: ClientView, args: list[bytes]) -> Reply
         argument("address", optional=True, multiple=True),
     ],
 )
-def node(server: ServerView, _client: ClientView, args: list[bytes]) -> Reply | Deferred:
+def node(server: ServerView, _client: ClientView, args: list[bytes]) -> LocalReply | Postponed:
     """Add, list, move, promote, demote and remove members of the cluster."""
-    return _change_node(server, args)
+    if _subcommand(*split_name(args))[0] == "LIST":
+        return _change_node(server, args)
+    return after_start(server, lambda: _change_node(server, args))
 
 
 def _change_node(server: ServerView, args: list[bytes]) -> Reply | Deferred:
@@ -445,9 +448,9 @@ def snapshot(server: ServerView, _client: ClientView, args: list[bytes]) -> Repl
 
 
 @raft_command("UPGRADE", complexity="O(N) where N is the number of members", admin=True)
-def upgrade(server: ServerView, _client: ClientView, _args: Args) -> LocalReply:
+def upgrade(server: ServerView, _client: ClientView, _args: Args) -> LocalReply | Postponed:
     """Raise a feature level that is held, and return the new one. There is no downgrade afterwards."""
-    return server.groups.later(server.admin.upgrade.confirm())
+    return after_start(server, lambda: server.groups.later(server.admin.upgrade.confirm()))
 
 
 @raft_command("HELP", complexity="O(1)")

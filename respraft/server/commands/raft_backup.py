@@ -8,7 +8,7 @@ from respraft.engine.parsing.numbers import parse_int64
 from respraft.resp.errors import ReplyError, syntax_error, wrong_arity
 from respraft.resp.replies import OK, Reply
 from respraft.server.commands.raft import raft_command, split_name
-from respraft.server.commands.views import Ask, ClientView, LocalReply, ServerView
+from respraft.server.commands.views import Ask, ClientView, LocalReply, Postponed, ServerView
 from respraft.services.backups.schedule import BackupSchedule
 from respraft.services.backups.stopped import StoppedBackups
 
@@ -43,7 +43,7 @@ _ARGUMENTS: Final = [
     admin=True,
     arguments=_ARGUMENTS,
 )
-def backup(server: ServerView, client: ClientView, args: list[bytes]) -> LocalReply:
+def backup(server: ServerView, client: ClientView, args: list[bytes]) -> LocalReply | Postponed:
     """Download a snapshot of the data. Use `respraft backup`, which sends this command."""
     name, arguments = split_name(args)
     if not arguments:
@@ -52,7 +52,7 @@ def backup(server: ServerView, client: ClientView, args: list[bytes]) -> LocalRe
     match [arguments[0].upper(), *arguments[1:]]:
         case [b"BEGIN"]:
             # Any read is a barrier.
-            return Ask(lambda _replies: backups.begin(client), reads=[[b"DBSIZE"]])
+            return Postponed(Ask(lambda _replies: OK, reads=[[b"DBSIZE"]]), lambda: backups.begin(client))
         case [b"BEGIN", option] if option.upper() == b"STALE":
             return backups.begin(client, is_stale=True)
         case [b"FILES"]:

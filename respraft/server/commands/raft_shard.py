@@ -17,7 +17,8 @@ from respraft.keyspace.shard_map import Plan, ShardMap
 from respraft.resp.errors import ReplyError, syntax_error
 from respraft.resp.replies import OK, Reply
 from respraft.server.commands.raft import raft_command, split_name
-from respraft.server.commands.views import ClientView, LocalReply, ServerView
+from respraft.server.commands.shared_state import after_start
+from respraft.server.commands.views import ClientView, LocalReply, Postponed, ServerView
 from respraft.services.groups import card_of
 from respraft.sharding.addresses import meet_command
 from respraft.sharding.description import Description
@@ -36,7 +37,7 @@ _RENAMING_LEVEL: Final = 5
     admin=True,
     arguments=[argument("operation"), argument("argument", optional=True, multiple=True)],
 )
-def shard(server: ServerView, _client: ClientView, args: Args) -> LocalReply:
+def shard(server: ServerView, _client: ClientView, args: Args) -> LocalReply | Postponed:
     """Show or change this group of a sharded cluster. Use the program `respraft shard`."""
     if not server.config.peer.listen:
         raise ReplyError("ERR", NEEDS_PORTS)
@@ -79,7 +80,7 @@ def shard(server: ServerView, _client: ClientView, args: Args) -> LocalReply:
             raise syntax_error()
 
 
-def _run(server: ServerView, *args: bytes) -> LocalReply:
+def _run(server: ServerView, *args: bytes) -> LocalReply | Postponed:
     async def run() -> Reply:
         try:
             await server.groups.run([b"SHARD", *args])
@@ -87,7 +88,7 @@ def _run(server: ServerView, *args: bytes) -> LocalReply:
             raise ReplyError("ERR", error.text) if error.code == NO_MOVE else error from None
         return OK
 
-    return server.groups.later(run())
+    return after_start(server, lambda: server.groups.later(run()))
 
 
 async def _describe(server: ServerView, *, is_current: bool) -> Reply:

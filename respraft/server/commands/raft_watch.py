@@ -38,9 +38,11 @@ def watch(server: ServerView, client: ClientView, args: Args) -> LocalReply:
             return Ask(begin_with_history, awaited=server.pubsub.history_fetch.when_done())
         return begin()
 
-    if after is None or (after <= feed.newest and server.check_serving()[0]):
+    is_on = server.machine.settings()[SETTING]
+    if is_on and (after is None or (after <= feed.newest and server.check_serving()[0])):
         return begin_with_history()
-    # This node may be behind the client, or in front of the entry that abandons the client's history.
+    # This node may lack the setting, be behind the client, or be in front of the entry that abandons the
+    # client's history.
     return Ask(lambda _replies: Ask(begin_with_history, awaited=server.effects.when_delivered()))
 
 

@@ -17,16 +17,15 @@ from respraft.resp.errors import ReplyError, quoted, syntax_error
 from respraft.resp.replies import OK, Reply
 from respraft.server.commands.persistence import BARRIER, NOTHING
 from respraft.server.commands.unsupported import NO_REPLICAS
-from respraft.server.commands.views import Ask, ClientView, LocalReply, ServerView, after
+from respraft.server.commands.views import Ask, ClientView, LocalReply, Postponed, ServerView, after
 
 _BACKUP: Final = [b"RAFT.BACKUP", b"BEGIN"]
 
 
 @command("SYNC", arity=1, flags=ADMIN | NO_SCRIPT | NO_ASYNC_LOADING | NO_MULTI, differs=True)
-def sync(server: ServerView, client: ClientView, _args: Args) -> LocalReply:
+def sync(server: ServerView, client: ClientView, _args: Args) -> LocalReply | Postponed:
     """Send a current RDB file, and close the connection. Needs RAFT.BACKUP, too. Replicas are refused."""
-    if isinstance(denial := server.accounts.check_for(client)(_BACKUP), ReplyError):
-        server.accounts.note_refused(client, _BACKUP)
+    if (denial := server.accounts.refusal(client, _BACKUP)) is not None:
         return denial
     dumps = server.admin.persistence.dumps
     if client in server.admin.syncs.replicas or dumps is None:
@@ -39,8 +38,14 @@ def sync(server: ServerView, client: ClientView, _args: Args) -> LocalReply:
     if listens or client.tracking is not None:
         raise ReplyError("ERR", "this connection gets messages. Send SYNC on a new one")
     bytes_max = server.config.client.output_buffer_bytes_max
-    sending = Ask(lambda _replies: server.admin.syncs.begin(client, dumps, bytes_max), reads=BARRIER)
-    return after(sending, lambda error: NOTHING if error is None else error)
+
+    def send() -> LocalReply:
+        if (denial := server.accounts.refusal(client, _BACKUP)) is not None:
+            return denial
+        sending = server.admin.syncs.begin(client, dumps, bytes_max)
+        return after(sending, lambda error: NOTHING if error is None else error)
+
+    return Postponed(Ask(lambda _replies: OK, reads=BARRIER), send)
 
 
 @command("REPLCONF", arity=-1, flags=ADMIN | NO_SCRIPT | LOADING | STALE | ALLOW_BUSY, differs=True)

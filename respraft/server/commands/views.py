@@ -93,6 +93,19 @@ LocalReply: TypeAlias = Reply | NoReply | Deferred | Ask
 """What the function of a local command returns."""
 
 
+class Postponed:
+    """The function of a command may return this, too: the command has not begun yet.
+
+    When `wait` gives no error, and the user may still run the command, it continues with `begin`.
+    """
+
+    __slots__ = ("begin", "wait")
+
+    def __init__(self, wait: Ask | Deferred, begin: Callable[[], LocalReply]) -> None:
+        self.wait = wait
+        self.begin = begin
+
+
 def after(first: LocalReply, then: Callable[[Reply], LocalReply]) -> LocalReply:
     """Wait for the final reply of `first`, which may be a refusal. Continue with `then`."""
     assert not isinstance(first, NoReply), "a command that waits has a reply"

@@ -12,7 +12,7 @@ import pytest
 
 from respraft.config import Config
 from respraft.engine.scripts.observations import LOGGED_BYTES_MAX
-from respraft.replica.answer import Refusal
+from respraft.replica.answer import Answer, Refusal
 from respraft.replica.bundle import Bundle
 from respraft.replica.state_machine import Command
 from respraft.resp.errors import ReplyError
@@ -73,12 +73,15 @@ class Server(FakeServer):
 
     def __init__(self, config: Config) -> None:
         super().__init__(config=config)
-        replica = SimpleNamespace(congested=False, client_gone=ignore)
+        replica = SimpleNamespace(congested=False, overlaps_reads=False, client_gone=ignore)
         self.clients = ConnectionRegistry(self, replica, lambda: 1, self.call_soon)
         self.submitted: list[Command] = []
+        self.barriers: list[Bundle] = []
 
     def submit(self, bundle: Bundle) -> Refusal | None:
         self.submitted += [*bundle.writes, *(command for _, command in bundle.reads)]
+        if not bundle.count:
+            self.barriers.append(bundle)
         return None
 
 
@@ -86,6 +89,7 @@ class Client:
     """One client of a server, and its socket."""
 
     def __init__(self, server: Server, host: str = "127.0.0.1") -> None:
+        self.server = server
         self.transport = Transport(host)
         self.connection = server.clients.accept()
         self.connection.connection_made(cast(asyncio.BaseTransport, self.transport))
@@ -97,6 +101,9 @@ class Client:
     def sends(self, data: bytes) -> bytes:
         self.transport.written = b""
         self.connection.data_received(data)
+        while self.server.barriers:
+            client = self.server.barriers.pop().client
+            client.answer(Answer(client, 0, []))
         return self.transport.written
 
 

@@ -201,8 +201,9 @@ def test_a_setting_that_cannot_change_says_why(words: bytes, reason: str) -> Non
 
 def test_a_change_that_the_cluster_refuses_changes_no_setting_of_the_node() -> None:
     server = FakeServer()
-    asked = server.run(b"CONFIG SET timeout 7 set-max-intset-entries 3")
-    assert isinstance(asked, Ask)
+    barrier = server.run(b"CONFIG SET timeout 7 set-max-intset-entries 3")
+    assert isinstance(barrier, Ask) and barrier.refused(busy()) == busy()
+    asked = barrier.then([])
     assert asked.then([busy()]) == busy()
     assert server.wire(b"CONFIG GET timeout") == encode({b"timeout": b"60"}, 2)
 

@@ -25,8 +25,8 @@ def test_a_node_that_is_behind_the_client_catches_up_first(server: FakeServer) -
 
 
 def test_a_revision_that_is_too_old_gets_an_error_that_names_the_oldest() -> None:
-    server = FakeServer()
-    asked = server.run(b"RAFT.WATCH a* FROM 1")
-    assert isinstance(asked, Ask)
+    asked = (server := FakeServer()).run(b"RAFT.WATCH a* FROM 1")
+    while not asked.writes:
+        asked = asked.then([])
     with pytest.raises(ReplyError, match="COMPACTED this node knows all changes after revision"):
         asked.then([server.keyspace.apply(list(write)) for write in asked.writes])
