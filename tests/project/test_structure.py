@@ -251,7 +251,6 @@ ASK_FOR_PRESENCE: Final = {
             *("backup/object_storage.py", "backup/paths.py", "backup/retention.py"),
             *("bootstrap/empty_start.py", "cli/data/commands.py", "cli/data/importing.py"),
             *("cli/data/sources.py", "services/backups/ownership_check.py", "services/backups/schedule.py"),
-            "services/backups/stopped.py",
         ),
         "a BackupPath",
     ),

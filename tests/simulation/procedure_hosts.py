@@ -150,6 +150,7 @@ class Site:
         view = _View(
             site=self,
             groups=self.groups,
+            accounts=SimpleNamespace(has_caught_up=lambda: True),
             compat=SimpleNamespace(has_commands_of=lambda _level: True),
             config=SimpleNamespace(
                 node=SimpleNamespace(group=0, sharded=self.needs_map),
