@@ -1,18 +1,22 @@
 """Nodes that join by `cluster.join`, and addresses that are announced."""
 
+import asyncio
 import shutil
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import pytest
-import redis
 
+from respraft.bootstrap.facts import Contact
+from respraft.bootstrap.inquiry import Credentials, Inquiry
+from respraft.resp.errors import ReplyError
 from tests.integration.certificates import Files
-from tests.integration.cluster import STEADY, Cluster, ClusterFactory
+from tests.integration.cluster import SECRET, STEADY, Cluster, ClusterFactory
 from tests.integration.eventually import eventually
 from tests.integration.ports import free_ports
 from tests.integration.test_membership import address, peer_address, run
+from tests.unit.server.commands.fakes import CONFIG
 
 
 def test_a_node_joins_with_tls_and_a_password_when_the_cluster_comes(
@@ -86,9 +90,11 @@ def test_a_node_adds_no_member_before_its_new_addresses_are_stored(make_cluster:
     path.write_text(path.read_text().replace("[client]", f'[client]\nannounce = "127.0.0.1:{port}"'))
     cluster.launch(1)  # Without a quorum, the old addresses stay.
     eventually(lambda: cluster.log_text(1).count("serves clients on") == 2, what="it listens")
-    add = "RAFT.NODE", "ADD", 3, *[f"127.0.0.1:{each}" for each in free_ports(2)], "INCARNATION", "1"
-    with cluster.client(1) as client, pytest.raises(redis.ResponseError, match=r"INPROG .* new addresses"):
-        client.execute_command(*add)
+    add = "RAFT.NODE", "ADD", "3", *[f"127.0.0.1:{each}" for each in free_ports(2)], "INCARNATION", "1"
+    # Ask as a joining node does. The command of a client would wait for a leader first.
+    inquiry = Inquiry(lambda: Credentials(CONFIG, None, SECRET.encode()))
+    with pytest.raises(ReplyError, match=r"INPROG .* new addresses"):
+        asyncio.run(inquiry.ask(Contact("", peer_address(cluster, 1)), *add, timeout_s=60))
     cluster.start(2).wait_ready(1)
     cluster.newcomer(3)
     assert run(cluster, 2, "RAFT.NODE", "ADD", 0, address(cluster, 3)) == [3, "test"]
