@@ -165,10 +165,9 @@ class Cluster:
             return self._later(self._move(action, then, identifies=True))
         if isinstance(action, AddMember):
             self._check_tls()
-        if isinstance(action, AddMember) and self.is_announcing():
-            # The new member would wait for this node at its old address, and so block the move for ever.
-            raise ReplyError("INPROG", "this node waits until its new addresses are stored. Try again")
-        if isinstance(action, AddMember):
+            if self.is_announcing():
+                # The new member would wait for this node at its old address, and so block the move for ever.
+                raise ReplyError("INPROG", "this node waits until its new addresses are stored. Try again")
             self._guard.check_takes_members()
         if isinstance(action, RemoveMember):
             return self._later(self._remove(action, then))

@@ -7,6 +7,7 @@ from respraft.engine.catalog.documentation import argument
 from respraft.engine.parsing.numbers import parse_int64
 from respraft.resp.errors import ReplyError, syntax_error, wrong_arity
 from respraft.resp.replies import OK, Reply
+from respraft.server.commands.persistence import BARRIER
 from respraft.server.commands.raft import raft_command, split_name
 from respraft.server.commands.views import Ask, ClientView, LocalReply, Postponed, ServerView
 from respraft.services.backups.schedule import BackupSchedule
@@ -51,8 +52,7 @@ def backup(server: ServerView, client: ClientView, args: list[bytes]) -> LocalRe
     backups = server.admin.backups
     match [arguments[0].upper(), *arguments[1:]]:
         case [b"BEGIN"]:
-            # Any read is a barrier.
-            return Postponed(Ask(lambda _replies: OK, reads=[[b"DBSIZE"]]), lambda: backups.begin(client))
+            return Postponed(Ask(lambda _replies: OK, reads=BARRIER), lambda: backups.begin(client))
         case [b"BEGIN", option] if option.upper() == b"STALE":
             return backups.begin(client, is_stale=True)
         case [b"FILES"]:

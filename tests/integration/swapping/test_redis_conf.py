@@ -10,13 +10,14 @@ import pytest
 import redis
 
 from respraft.cli import health
+from tests.integration.cluster import PATIENT
 from tests.integration.commands import done, in_process, respraft
 from tests.integration.eventually import eventually
 from tests.integration.ports import free_base
 
 USERS = "user default on >secret ~* &* +@all -flushall\nuser alice on >hers ~a:* +@all -@json\n"
 
-PATIENT = {"RESPRAFT_CLIENT_PARK_MS": "20000", "RESPRAFT_CLIENT_REQUEST_TIMEOUT_MS": "25000"}
+PATIENCE = {f"RESPRAFT_CLIENT_{key.upper()}": str(value) for key, value in PATIENT["client"].items()}
 """An election may take long on a busy host."""
 
 
@@ -34,7 +35,7 @@ class Node:
         with self.log.open("w") as log:
             command = [sys.executable, "-m", "respraft", "server", "redis.conf", *flags]
             self.process = subprocess.Popen(
-                command, cwd=self.file.parent, stderr=log, env=os.environ | PATIENT
+                command, cwd=self.file.parent, stderr=log, env=os.environ | PATIENCE
             )
         return self
 
@@ -131,9 +132,8 @@ def test_a_member_stores_only_the_lines_that_have_changed_since_its_last_start(n
     members = ("--cluster-members", f"{first.address},{second.address}", "--node-id")
     text = USERS + "user bob on >his\nuser carol on >hers\n"
     first.start(text, *members, "1")
-    assert second.start(text, *members, "2").ask("PING") and first.ask(
-        "PING"
-    )  # Both have stored their files.
+    second.start(text, *members, "2")
+    assert second.ask("PING") and first.ask("PING")  # Both have stored their files.
     assert second.ask("ACL DELUSER bob") and first.ask("ACL SETUSER erin")
     text = text.replace("user carol", "user dave").replace(">hers ~a:*", ">new ~b:*")
     assert second.start(text, *members, "2").ask("ACL USERS") == b"alice dave default erin".split()
