@@ -63,6 +63,11 @@ class SecretFile:
         return text
 
 
+def read_secret(key: str, path: Path) -> str:
+    """Return the only secret in a file. See `read_secrets`."""
+    return read_secrets(key, path, 1).lines[0]
+
+
 def read_password(key: str, path: Path) -> tuple[str, str]:
     """Return the only secret in a file, and its raw form if that differs. See `read_secrets`."""
     found = read_secrets(key, path, 1)
