@@ -186,7 +186,7 @@ class Accounts(EffectReceiver):
         if users() is not None:
             effects.listen(self, USERS_CHANGED | DENIALS)
 
-    def use_password(self, requirepass: str, raw_password: str) -> None:
+    def use_password(self, requirepass: str, raw_password: str = "") -> None:
         """Set the password that the user `default` has until a rule sets others."""
         password = [b">" + each.encode() for each in (requirepass, raw_password) if each]
         self._own = changed(User(DEFAULT), [*_ALL, *password], known_only=False)
