@@ -59,7 +59,7 @@ class Transaction:
         "writes",
     )
 
-    def __init__(self, database: int, *, allows_long: bool = False, bytes_max: int = BYTES_MAX) -> None:
+    def __init__(self, database: int, *, allows_long: bool = True, bytes_max: int = BYTES_MAX) -> None:
         """Begin without commands.
 
         Args:

@@ -154,7 +154,7 @@ class WatchedKeys:
         *,
         holders_of: Callable[[bytes], set[int]],
         newest_revision: Callable[[], int],
-        log_checks_absence: Callable[[], bool],
+        log_checks_absence: Callable[[], bool] = lambda: True,
         time_ms: Callable[[], int] = int,
         leads_and_has_applied: Callable[[], bool] = bool,
         withholds_effects: Callable[[], bool] = lambda: True,

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Callable
 
-from respraft.compat import Compat
+from respraft.compat import CURRENT, Compat
 from respraft.engine.served_machine import ServedMachine
 from respraft.keyspace.settings import EVENT_LEASE
 from respraft.node.node import ConsensusNode
@@ -26,7 +26,7 @@ class PubSub(Service):
         services: Services,
         effects: EffectQueue,
         subscriptions: Subscriptions,
-        compat: Callable[[], Compat],
+        compat: Callable[[], Compat] = lambda: CURRENT,
     ) -> None:
         node: ConsensusNode[ServedMachine] = services.node
         machine, peer = node.machine, node.config.peer

@@ -18,7 +18,7 @@ LOWERS_LIMITS = pytest.mark.interpreted("this test lowers limits, which mypyc co
 
 @LOWERS_LIMITS
 def test_a_transaction_with_too_many_arguments_is_refused() -> None:
-    transaction = Transaction(0)
+    transaction = Transaction(0, allows_long=False)
     definition = lookup(b"DEL")
     assert definition is not None
     with patch.object(module, "ARGUMENTS_MAX", 10):
