@@ -38,6 +38,9 @@ class Stats(Service):
         config: Callable[[], ClientConfig],
         client_totals: Callable[[], Counters],
         call_soon: Callable[[Callable[[], None]], object],
+        *,
+        views: Views = lambda own, _members, _peers: [own],
+        events: EventLog | None = None,
     ) -> None:
         """Begin to count.
 
@@ -46,13 +49,14 @@ class Stats(Service):
             config: Returns the present limits of SLOWLOG and LATENCY.
             client_totals: Returns the counters of all connections since the start.
             call_soon: Runs a function after the current turn.
+            views: Adds the reports of other members, if they send any.
+            events: What RAFT.EVENTS shows.
         """
         self._services = services
         self._node = node = services.node
         self._machine: ServedMachine = node.machine
         self._client_totals = client_totals
-        self.views: Views = lambda own, _members, _peers: [own]
-        """Adds the reports of other members, if they send any."""
+        self.views = views
         self._started_s = time.monotonic()
         self._told_us = 0  # By TIME.
         self._reset_at = self.totals()
@@ -63,7 +67,7 @@ class Stats(Service):
         self.slow_log = SlowLog(self.meter, config, time.time, call_soon)
         self._defects = RecentRise(lambda: self.meter.internal_errors, time.monotonic)
         self.errors = ErrorCounts()
-        self.events = EventLog()
+        self.events = EventLog() if events is None else events
         self.rates = Rates(self.totals, time.monotonic)
         self.refusal = RecentRefusal(
             time.monotonic, lambda: (node.replica.counters.own_batches, node.replica.leader)

@@ -307,8 +307,7 @@ class FakeStats(Stats):
     def __init__(self, keyspace: Keyspace, status: NodeStatus, events: EventLog) -> None:
         self.status = status
         services = SimpleNamespace(node=SimpleNamespace(machine=keyspace.machine))
-        super().__init__(services, lambda: CONFIG.client, Counters, ignore)
-        self.events = events
+        super().__init__(services, lambda: CONFIG.client, Counters, ignore, views=ignore, events=events)
         self._reset_at = Counters()
         self.run_id = "0123456789" * 4
         self.startup_bytes = 1000
