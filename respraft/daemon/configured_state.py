@@ -21,6 +21,7 @@ from respraft.logs import printable
 from respraft.resp.errors import ReplyError, quoted
 from respraft.runtime.jobs import Jobs, retry, until
 from respraft.runtime.services import Service
+from respraft.server.ports import ClientPorts
 from respraft.server.server import Server
 
 LOOK_S: Final = 0.02
@@ -32,9 +33,12 @@ _log: Final = logging.getLogger("respraft.server")
 class ConfiguredState(Service):
     name = "redis.conf"
 
-    def __init__(self, server: Server, lifecycle: Lifecycle, logins: ChangedLogins) -> None:
+    def __init__(
+        self, server: Server, ports: ClientPorts, lifecycle: Lifecycle, logins: ChangedLogins
+    ) -> None:
         """Call this before the node starts."""
         self._server = server
+        self._ports = ports
         self._lifecycle = lifecycle
         self.applied = asyncio.Event()
         """All is stored that this start stores."""
@@ -45,7 +49,7 @@ class ConfiguredState(Service):
         may_differ = (self.is_alone() and self.users.may_change) or self._awaits_disabled()
         if not (may_differ or self.users.has_edits or self._changes()):
             self.opened.set()
-        lifecycle.ports.opens_later = not self.opened.is_set()
+        ports.opens_later = not self.opened.is_set()
 
     def start(self, jobs: Jobs) -> None:
         jobs.run(self._follow_members)
@@ -63,7 +67,7 @@ class ConfiguredState(Service):
                 systemd.notify_started()
             await self.store()
             try:
-                await self._lifecycle.ports.listen()
+                await self._ports.listen()
             except ConfigError as error:
                 self._lifecycle.refuse(error)
                 return

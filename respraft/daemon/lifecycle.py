@@ -27,10 +27,6 @@ _log: Final = logging.getLogger("respraft.server")
 
 
 class Lifecycle:
-    ports: ClientPorts
-    last_save: LastSave | None = None
-    """`assembly.py` sets both."""
-
     def __init__(self, node: ConsensusNode[Any]) -> None:
         """Take the signals from now on."""
         self.statuses: Final[set[int]] = set()
@@ -54,21 +50,21 @@ class Lifecycle:
         _log.critical("%s", error)
         self.end(EXIT_WRONG)
 
-    async def serve(self) -> None:
+    async def serve(self, ports: ClientPorts, last_save: LastSave) -> None:
         """Return when the node is to stop, and its clients have gone."""
-        node, last_save, statuses = self._node, self.last_save, self.statuses
-        assert last_save is not None, "the services are assembled"
+        node, statuses = self._node, self.statuses
+        asyncio.get_running_loop().add_signal_handler(signal.SIGINT, self._interrupted, last_save)
         await self._stop.wait()
         _log.info("stopping")
         self._stop.clear()
         await node.hand_over()
         node.replica.readiness.draining = True
         if node.config.node.drain_ms and statuses == {EXIT_OK} and not last_save.has_begun:
-            await self._serve_on(node.config.node.drain_ms / 1000)
+            await self._serve_on(ports, node.config.node.drain_ms / 1000)
             await node.hand_over()  # It may have been elected meanwhile.
         if (statuses == {EXIT_OK} or last_save.has_begun) and not await last_save.finish(saves=self._saves):
             statuses.add(EXIT_FAILED)
-        await self.ports.drain(DRAIN_S)
+        await ports.drain(DRAIN_S)
 
     def finish(self) -> int:
         """Return the exit status of a node that has stopped. After AGAIN, a signal ends the new start."""
@@ -78,23 +74,27 @@ class Lifecycle:
                 signal.signal(number, end_start)
         return status
 
-    async def _serve_on(self, seconds: float) -> None:
+    async def _serve_on(self, ports: ClientPorts, seconds: float) -> None:
         """Serve while load balancers take this node out, and then while consumers finish their jobs."""
         _log.info("serving clients for another %g s (node.drain_ms). A second SIGTERM ends that", seconds)
-        redirection = Tasks().spawn(self._redirect(seconds / 2))
+        redirection = Tasks().spawn(_redirect(ports, seconds / 2))
         with contextlib.suppress(TimeoutError):
             await asyncio.wait_for(self._stop.wait(), seconds)
         redirection.cancel()
-        self.ports.close_blocked()
+        ports.close_blocked()
         with contextlib.suppress(TimeoutError):
             await asyncio.wait_for(self._stop.wait(), min(seconds, LAST_JOBS_S))
 
-    async def _redirect(self, latest_s: float) -> None:
-        await self.ports.await_agreement(latest_s)
-        self.ports.redirect_clients()
+    def _interrupted(self, last_save: LastSave) -> None:
+        if last_save.has_begun:
+            exit_at_once(EXIT_FAILED)  # As in Redis, another Ctrl-C ends the save.
+        self._signalled(signal.SIGINT.name)
 
     def _signalled(self, name: str) -> None:
-        if name == "SIGINT" and self.last_save is not None and self.last_save.has_begun:
-            exit_at_once(EXIT_FAILED)  # As in Redis, another Ctrl-C ends the save.
         self._saves = self._node.config.redis.saves_on.get(name)
         self.end()
+
+
+async def _redirect(ports: ClientPorts, latest_s: float) -> None:
+    await ports.await_agreement(latest_s)
+    ports.redirect_clients()

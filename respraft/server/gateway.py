@@ -10,7 +10,6 @@ from respraft.engine.ready_keys import ReadyKeys
 from respraft.engine.slot_check import MOVED
 from respraft.keyspace.slots import Slots
 from respraft.node.replies import give
-from respraft.presence import exists
 from respraft.replica.answer import Answer, Refusal, refuse
 from respraft.replica.bundle import Bundle, Client
 from respraft.resp.errors import ReplyError, diverged
@@ -25,16 +24,20 @@ from respraft.server.connections.connection import ClientConnection
 from respraft.server.connections.interface import Owner
 from respraft.server.connections.registry import ConnectionRegistry
 from respraft.server.connections.upstream import Upstream
-from respraft.sharding.ownership import Ownership
+from respraft.services.groups import Groups
 from respraft.sharding.standing import Standing
-from respraft.storage.files import File
 
 _SERVING: Final = Standing.SERVING
 
 
 class Gateway(Upstream):
     def __init__(
-        self, server: Owner, services: Services, clients: ConnectionRegistry, guard: ClusterGuard
+        self,
+        server: Owner,
+        services: Services,
+        clients: ConnectionRegistry,
+        guard: ClusterGuard,
+        groups: Groups,
     ) -> None:
         node, loop, lookup = services.node, asyncio.get_running_loop(), server.table.lookup
         self._server = server
@@ -45,11 +48,9 @@ class Gateway(Upstream):
         self._accounts = server.accounts
         self._clients = clients
         self._guard = guard
+        self._groups = groups
+        self._ownership = groups.ownership
         self._knows_removal = False
-        self.ownership = Ownership(
-            needs_map=node.config.node.sharded or node.config.node.group > 0,
-            is_claimed=exists(node.config.node.data_dir / File.CLAIMED),
-        )
         self._parked = ParkedCommands(loop, must_wait=self._must_park, release=self._release)
         send = services.bus.sender(RemoteWaiters)
         self.blocked = BlockedClients(self, server.effects, loop, self._machine.meter, lookup, send=send)
@@ -67,9 +68,9 @@ class Gateway(Upstream):
 
     def standing(self) -> Standing:
         """Return whether this node may serve keys."""
-        if self.slots is None and self.ownership.serves_without_map:
+        if self.slots is None and self._ownership.serves_without_map:
             return _SERVING
-        return self._server.groups.standing()
+        return self._groups.standing()
 
     @property
     def now_ms(self) -> float:
@@ -125,7 +126,7 @@ class Gateway(Upstream):
         if self._is_asking() or (
             isinstance(client, ClientConnection) and client.id not in self._clients.by_id
         ):
-            refusal = Refusal.NO_LEADER if self.ownership.asked_s is None else Refusal.NO_SLOTS
+            refusal = Refusal.NO_LEADER if self._ownership.asked_s is None else Refusal.NO_SLOTS
         elif self._guard.is_in_doubt() and not self._guard.doubt_ends_soon():
             refusal = Refusal.NO_CLUSTER
         else:
@@ -147,7 +148,7 @@ class Gateway(Upstream):
         return self._replica.gate.is_closed
 
     def refusal_error(self, refusal: Refusal) -> ReplyError:
-        if refusal is Refusal.NO_SLOTS and (obstacle := self._server.groups.obstacle()):
+        if refusal is Refusal.NO_SLOTS and (obstacle := self._groups.obstacle()):
             return ReplyError("CLUSTERDOWN", obstacle)
         if refusal is Refusal.REPLY_LOST and self.slots is not None:  # That reply may have been MOVED.
             refusal = Refusal.OUTCOME_UNKNOWN

@@ -29,18 +29,25 @@ DRAIN_S: Final = 5.0
 
 NEEDS_TLS: Final = b"-ERR this port needs TLS. With redis-cli, use --tls\r\n"
 
+type Naming = Callable[[str, str], AbstractContextManager[None]]
+"""Gets a setting and its address. May turn an OSError into an error that names them."""
+
 _log: Final = logging.getLogger("respraft.server")
+
+
+def unnamed(_setting: str, _address: str) -> AbstractContextManager[None]:
+    """The `Naming` that leaves an OSError as it is."""
+    return nullcontext()
 
 
 class ClientPorts(Service):
     name = "client ports"
 
-    def __init__(self, server: Server) -> None:
-        self.naming: Callable[[str, str], AbstractContextManager[None]] = lambda _key, _address: nullcontext()
-        """May turn the OSError of an address into an error that names its setting."""
+    def __init__(self, server: Server, naming: Naming) -> None:
         self.opens_later = False
         """Somebody else calls `listen`, when the node runs."""
         self._server = server
+        self._naming = naming
         self._listeners: list[Listener] = []
         self._peer_port = PeerPort(partial(run_for_node, server))
         server.node.serve_group = self._accept_link
@@ -56,16 +63,16 @@ class ClientPorts(Service):
         """Accept clients at all their addresses."""
         config, accept = self._server.config.client, self._server.clients.accept
         if path := config.unixsocket:  # First, so that it exists when the port answers.
-            with self.naming(UNIX_SOCKET, path):
+            with self._naming(UNIX_SOCKET, path):
                 self._listeners.append(
                     await Listener.open_unix(accept, path, socket_mode(config.unixsocketperm))
                 )
             _log.info("listening for clients on the Unix socket %s", path)
         if config.listen:
-            with self.naming("client.listen", config.listen):
+            with self._naming("client.listen", config.listen):
                 await self._listen_at(config.listen)
         if config.sentinel_listen:
-            with self.naming("client.sentinel_listen", config.sentinel_listen):
+            with self._naming("client.sentinel_listen", config.sentinel_listen):
                 await self._listen_at(config.sentinel_listen, as_sentinel=True)
 
     async def _listen_at(self, address: str, *, as_sentinel: bool = False) -> None:

@@ -7,7 +7,7 @@ Local commands see its parts through `ServerView` (`commands/views.py`), and con
 import asyncio
 import logging
 import time
-from collections.abc import Sequence
+from dataclasses import replace
 from functools import partial
 from typing import Any
 
@@ -46,7 +46,7 @@ from respraft.server.clients.switchover import Switchover
 from respraft.server.clients.tracking import TrackingTable
 from respraft.server.clients.waiting import WaitingClients
 from respraft.server.clients.watch import WatchedKeys
-from respraft.server.commands.client import describe, run_for_peer
+from respraft.server.commands.client import describe
 from respraft.server.commands.sentinel import SwitchMasterEvents
 from respraft.server.commands.views import ClientView
 from respraft.server.connections.connection import ClientConnection
@@ -61,9 +61,11 @@ from respraft.server.stats.monitor import Monitors
 from respraft.server.stats.stats import Stats
 from respraft.services.admin import Admin
 from respraft.services.groups import Groups
+from respraft.services.node_reports import Views
 from respraft.services.saving.persistence import flush_soon
 from respraft.sharding.standing import Standing
 from respraft.status.audit import Audit
+from respraft.status.events import EventLog
 from respraft.status.node_view import NodeView
 from respraft.status.risks import LACKS_PASSWORD
 
@@ -71,33 +73,35 @@ from respraft.status.risks import LACKS_PASSWORD
 class Server(Service):
     name = "upkeep of clients"
 
-    admin: Admin
-    groups: Groups
-    """`assembly.py` sets both."""
-
     def __init__(
-        self, services: Services, guard: ClusterGuard, table: CommandTable, standalone: CommandTable
+        self,
+        services: Services,
+        table: CommandTable,
+        standalone: CommandTable,
+        *,
+        admin: Admin,
+        groups: Groups,
+        effects: EffectQueue,
+        remote: Remote,
+        views: Views,
+        events: EventLog,
     ) -> None:
         """Prepare to serve the commands of `table`, and those of `standalone` where `is_standalone` holds."""
         node, loop = services.node, asyncio.get_running_loop()
         self.node = node
         self.replica = node.replica
         self.machine: ServedMachine = node.machine
-        self.config = node.config
+        self.admin = admin
+        self.groups = groups
+        self.effects = effects
+        self.remote = remote
+        dumps = admin.persistence.dumps
+        self.config = node.config if dumps is None else replace(node.config, storage=dumps.file.storage)
         self.table = self._at_level(table)
         self.descriptions: dict[tuple[bytes, Compat | None], Encoded] = {}
         self.limited_log = LimitedLog(time.monotonic, logging.getLogger("respraft.clients"))
         self.scheduler = Scheduler(loop.call_soon)
         self.long_work = LongWork(self.scheduler)
-        self.effects: EffectQueue = EffectQueue(
-            want=self.machine.want_effects,
-            call_soon=loop.call_soon,
-            first_new_revision=lambda: self.machine.first_revision(self.replica.inherited_index + 1),
-            record=self._record_changes,
-            record_gap=self._record_gap,
-            on_awaited=self._hint_commits,
-        )
-        self.remote: Remote = Remote(services, self.effects, partial(run_for_peer, self))
         self.output_limits = OutputLimits(
             lambda: self.config.client, time_s=time.monotonic, warn=self.limited_log.warn
         )
@@ -106,12 +110,13 @@ class Server(Service):
         )
         self.pause = Pause(loop, self.clients.renew_checks, self.machine.only_reads)
         self.stats = Stats(services, lambda: self.config.client, self.clients.totals, loop.call_soon)
+        self.stats.views, self.stats.events = views, events
         switch_master = self._create_pubsub(services, loop)
         self._create_logins(self._at_level(standalone))
-        self.upstream: Gateway = Gateway(self, services, self.clients, guard)
+        self.upstream: Gateway = Gateway(self, services, self.clients, admin.guard, groups)
         self.blocked = self.upstream.blocked
         self._create_client_state(loop)
-        self._create_failover(services.bus, guard, switch_master, loop)
+        self._create_failover(services.bus, admin.guard, switch_master, loop)
         self.replica.readiness.start(services.unready)
 
     def _at_level(self, table: CommandTable) -> CommandTable:
@@ -345,15 +350,6 @@ class Server(Service):
         """A node whose disk hangs answers nothing, so its clients should leave at once."""
         if not self.replica.health.stall and (self.slots is None or self.slots.has_all):
             self.switchover.begin()
-
-    def _record_changes(self, effects: Sequence[Any]) -> None:
-        self.pubsub.change_feed.record(effects)
-
-    def _record_gap(self) -> None:
-        self.pubsub.change_feed.record_gap()
-
-    def _hint_commits(self, kinds: int) -> None:
-        self.remote.commit_hints.tell_leader(kinds)
 
     def _long_commands(self) -> list[LongWriteStatus | LongReadStatus]:
         write = self.replica.gate.status(self.now_ms)

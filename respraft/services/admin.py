@@ -16,19 +16,28 @@ from respraft.services.upgrade import Upgrade
 
 
 class Admin:
-    def __init__(self, services: Services, guard: ClusterGuard, cluster: Cluster) -> None:
+    def __init__(
+        self,
+        services: Services,
+        guard: ClusterGuard,
+        cluster: Cluster,
+        *,
+        persistence: Persistence,
+        backup_schedule: BackupSchedule | StoppedBackups | None,
+        stop: Callable[[], None] | None,
+    ) -> None:
         node = services.node
         self.guard = guard
         self.cluster = cluster
         self.upgrade = Upgrade(node, services.bus.sender(Upgrade))
         self.skipping = Skipping(node)
-        self.persistence = Persistence(node)
+        self.persistence = persistence
         self.syncs = Syncs()
         self.backups = BackupSource(node.states)
         self.acl_file = OutsidePath(f"client.acl_file ({node.config.client.acl_file})")
         self.on_acl_file_used: Callable[[bytes], None] = lambda _content: None
         """Is called with the content of that file after ACL SAVE and ACL LOAD."""
         self.config_file = OutsidePath(f"the configuration file ({node.config.file})")
-        self.backup_schedule: BackupSchedule | StoppedBackups | None = None
-        self.stop: Callable[[], None] | None = None
+        self.backup_schedule = backup_schedule
+        self.stop = stop
         """Begins to stop the process. None: the process belongs to another program."""

@@ -33,6 +33,7 @@ from respraft.node.node import ConsensusNode
 from respraft.peer.group_link import GroupLink
 from respraft.peer.network import refuse_group
 from respraft.peer.task_link import LinkLost
+from respraft.presence import exists
 from respraft.replica.answer import Answer
 from respraft.replica.bundle import Bundle
 from respraft.resp.errors import ReplyError, outcome_unknown
@@ -41,7 +42,7 @@ from respraft.runtime.deferred import Deferred
 from respraft.runtime.effect_queue import EffectQueue
 from respraft.runtime.jobs import Jobs, Tasks
 from respraft.runtime.refusals import refusal_error
-from respraft.runtime.services import Service
+from respraft.runtime.services import Service, Services
 from respraft.services.wait_replicas import ReplicaWaits
 from respraft.sharding.description import CALLER_S
 from respraft.sharding.directory import (
@@ -128,8 +129,7 @@ def card_of(status: NodeStatus, group: int) -> Card:
     return Card(group, status.origin, status.term, status.leader_id, tuple(nodes))
 
 
-def store_claim(data_dir: Path) -> None:
-    """See `Groups.store_claim`."""
+def _store_claim(data_dir: Path) -> None:
     try:
         touch_durably(data_dir / File.CLAIMED)
     except OSError as error:
@@ -150,19 +150,23 @@ class Groups(Service, EffectReceiver):
         ownership: Ownership,
         slots: Callable[[], Slots | None],
         status: Callable[[], NodeStatus],
+        store_claim: Callable[[], None] = lambda: None,
+        branch: Callable[[], str] = str,
     ) -> None:
+        """`store_claim` lets the next process of this node start with `Ownership.is_claimed`.
+
+        `branch` returns that of the group's backups, if a running member reports one.
+        """
         self.when_changed: Callable[[], None] = lambda: None
         """Is called when the group has other slots, or must stop."""
-        self.store_claim: Callable[[], None] = lambda: None
-        """Lets the next process of this node start with `Ownership.is_claimed`."""
-        self.branch: Callable[[], str] = str
-        """Returns that of the group's backups, if a running member reports one."""
+        self.store_claim = store_claim
         self.ownership = ownership
         self._node = node
         self._effects = effects
         self._waits = waits
         self._slots = slots
         self._status = status
+        self._branch = branch
         self._ranges: object = None
         self._routes: defaultdict[int, _Route] = defaultdict(_Route)
         self._wanted: defaultdict[Task | int, asyncio.Event] = defaultdict(asyncio.Event)
@@ -171,6 +175,7 @@ class Groups(Service, EffectReceiver):
         self._refused_s: dict[int, float] = {}  # When a group has last asked, while this one was replaced.
         self._jobs: Jobs | None = None  # While it runs.
         self.directory: Directory | None = None
+        node.when_claimed = self.claim
 
     def start(self, jobs: Jobs) -> None:
         """Follow the map, and serve other groups."""
@@ -301,7 +306,7 @@ class Groups(Service, EffectReceiver):
         is_member = status.node_id in [member.id for member in status.members]
         if not is_member or not self.speaks_for_group():
             return None
-        present, branch = self.shard_map(), self.branch()
+        present, branch = self.shard_map(), self._branch()
         is_known = branch and self._node.replica.compat.names_branches
         stored = present.cards[present.group].branch
         return replace(card_of(status, present.group), branch=branch if is_known else stored)
@@ -593,6 +598,24 @@ class Groups(Service, EffectReceiver):
         if not (is_introduction or is_trusted(known, request.sender_origin, request.sender_version)):
             text = f"group {request.group} does not know this group {request.sender}"
             raise ReplyError("ERR", f"{text}: it is new, or was removed or replaced")
+
+
+def groups_of(
+    services: Services, effects: EffectQueue, waits: ReplicaWaits, branch: Callable[[], str]
+) -> Groups:
+    node, config = services.node, services.node.config.node
+    return Groups(
+        node,
+        effects,
+        waits,
+        ownership=Ownership(
+            needs_map=config.sharded or config.group > 0, is_claimed=exists(config.data_dir / File.CLAIMED)
+        ),
+        slots=lambda: node.machine.slots,
+        status=services.status,
+        store_claim=partial(_store_claim, config.data_dir),
+        branch=branch,
+    )
 
 
 def _is_for_groups(definition: Definition | ReplyError) -> bool:

@@ -217,6 +217,13 @@ class Reports(Service):
         self._known = {each: known for each, known in self._known.items() if known.made_s >= oldest_s}
 
 
+def own_view(
+    own: NodeView, _members: Sequence[MemberStatus], _peers: Mapping[NodeId, PeerStatus]
+) -> list[NodeView]:
+    """Like `Reports.views`, for a node that tells only of itself."""
+    return [own]
+
+
 def views_by_links(
     own: NodeView, members: Sequence[MemberStatus], peers: Mapping[NodeId, PeerStatus]
 ) -> list[NodeView]:

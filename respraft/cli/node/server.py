@@ -211,15 +211,14 @@ async def _run(
         stored = node.replica.membership.newest
         if not config.client.listen and stored is not None and len(stored.members) > 1:
             raise StartRefused(f"this node is one of {len(stored.members)} members, and {NEEDS_PORTS}")
-        services.add(
-            assembly.of_server(
-                services, lifecycle, guard, settings=settings, note=note, events=events, workers=workers
-            )
+        listed, ports, last_save = assembly.of_server(
+            services, lifecycle, guard, settings=settings, note=note, events=events, workers=workers
         )
+        services.add(listed)
         await services.open()
         services.start()
         quiet_garbage_collector()
         metrics.watch_garbage_collector()
-        await lifecycle.serve()
+        await lifecycle.serve(ports, last_save)
     _log.info("stopped. All acknowledged writes are on disk")
     return lifecycle.finish()

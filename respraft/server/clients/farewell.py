@@ -13,7 +13,7 @@ which voters are down. The wait has a limit, so a lost message costs only this p
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, Final, Protocol
 
 from respraft.compat import at_level
@@ -48,28 +48,24 @@ class Leaver(Protocol):
     def leave_if_idle(self) -> None: ...
 
 
+class Ports(Protocol):
+    """`server/ports.py` implements it."""
+
+    def leavers(self) -> Sequence[Leaver]: ...
+
+    async def await_agreement(self, seconds: float) -> None: ...
+
+    def redirect_clients(self, is_on: bool) -> None: ...
+
+
 class Farewell(Service):
     name = "farewell"
     topic = b"x"
 
-    def __init__(
-        self,
-        node: ConsensusNode[Any],
-        send: Send,
-        *,
-        clients: Callable[[], Sequence[Leaver]],
-        switchover: Callable[[float], Awaitable[None]],
-        redirect: Callable[[bool], None],
-    ) -> None:
-        """`clients` returns those to close. `switchover` ends when all nodes name the new leader.
-
-        `redirect` turns MOVED on and off (`draining.py`). A Cluster driver would connect here again.
-        """
+    def __init__(self, node: ConsensusNode[Any], send: Send, ports: Callable[[], Ports]) -> None:
         self._node = node
         self._send = send
-        self._clients = clients
-        self._switchover = switchover
-        self._redirect = redirect
+        self._ports = ports
         self._awaited: dict[NodeId, asyncio.Event] = {}
         self._askers: set[NodeId] = set()
         self._tasks = Tasks()
@@ -117,12 +113,13 @@ class Farewell(Service):
         )
 
     async def _leave(self, asker: NodeId) -> None:
+        ports = self._ports()
         try:
-            if self._clients():
+            if ports.leavers():
                 await self._node.hand_over()  # Otherwise the sentinels would send them back.
-                await self._switchover(GROUPS_S)
-                self._tasks.spawn(self._redirect_meanwhile())
-                clients = self._clients()
+                await ports.await_agreement(GROUPS_S)
+                self._tasks.spawn(self._redirect_meanwhile(ports))
+                clients = ports.leavers()
                 for client in clients:
                     client.is_leaving = True
                 await asyncio.sleep(NEXT_REPLY_S)
@@ -132,10 +129,11 @@ class Farewell(Service):
         finally:
             self._askers.remove(asker)
 
-    async def _redirect_meanwhile(self) -> None:
-        self._redirect(True)
+    async def _redirect_meanwhile(self, ports: Ports) -> None:
+        """Answer with MOVED (`draining.py`), because a Cluster driver would connect here again."""
+        ports.redirect_clients(True)
         await asyncio.sleep(WAIT_S)
-        self._redirect(self._node.replica.readiness.draining)  # The removal may have been refused after all.
+        ports.redirect_clients(self._node.replica.readiness.draining)  # The removal may have been refused.
 
     def _tell(self, to: NodeId, kind: bytes, removed: NodeId) -> None:
         deliver = self.on_bus_message if to == self._node.node_id else self._send

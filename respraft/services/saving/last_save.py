@@ -7,6 +7,7 @@ until the end, and so does the connection that has sent SHUTDOWN: scripts start 
 import asyncio
 import logging
 import time
+from collections.abc import Callable
 from typing import Final, Protocol
 
 from respraft.engine.state_machine import KeyspaceMachine
@@ -32,7 +33,9 @@ class ClientGate(Protocol):
 
 
 class LastSave:
-    def __init__(self, node: ConsensusNode[KeyspaceMachine], gate: ClientGate, dumps: Dumps) -> None:
+    def __init__(
+        self, node: ConsensusNode[KeyspaceMachine], gate: Callable[[], ClientGate], dumps: Dumps
+    ) -> None:
         self._node = node
         self._gate = gate
         self._dumps = dumps
@@ -92,7 +95,7 @@ class LastSave:
         is_asked = bool(saves and spared)
         try:
             self._dumps.cancel()
-            await self._gate.shut_out(spared)
+            await self._gate().shut_out(spared)
             await self._catch_up()
             await self._save(is_asked=is_asked, with_dump=saves is not False)
         except FAILURES as error:
@@ -102,7 +105,7 @@ class LastSave:
             self._dumps.fail(error_of(error))
             if not may_fail:
                 self._task = None
-                self._gate.let_in()
+                self._gate().let_in()
             return False
         return True
 

@@ -1,6 +1,7 @@
 """Carries out SAVE and RAFT.SNAPSHOT, and reports on the dump and the AOF that a node keeps for Redis."""
 
-from typing import Any
+from collections.abc import Callable
+from typing import Any, Final
 
 from respraft.config import StorageConfig
 from respraft.node.node import ConsensusNode
@@ -8,7 +9,7 @@ from respraft.resp.replies import OK
 from respraft.runtime.deferred import Deferred
 from respraft.runtime.services import Service
 from respraft.services.saving.dumps import Dumps
-from respraft.services.saving.last_save import LastSave
+from respraft.services.saving.last_save import ClientGate, LastSave
 from respraft.services.saving.save_points import SavePoints
 from respraft.status.node_view import FilesStatus, NodeView
 from respraft.status.pins import Pin
@@ -17,12 +18,18 @@ from respraft.status.pins import Pin
 class Persistence(Service):
     name = "files for Redis"
 
-    def __init__(self, node: ConsensusNode[Any]) -> None:
+    def __init__(
+        self,
+        node: ConsensusNode[Any],
+        dumps: Dumps | None = None,
+        points: SavePoints | None = None,
+        last_save: LastSave | None = None,
+    ) -> None:
         self._node = node
-        self.dumps: Dumps | None = None
+        self.dumps: Final = dumps
         """None: this node has no workers."""
-        self.points: SavePoints | None = None
-        self.last_save: LastSave | None = None
+        self.points: Final = points
+        self.last_save: Final = last_save
         """Both are set if `dumps` is."""
         self.saves_in_progress = 0
         self.rewrite_has_failed = False
@@ -94,6 +101,18 @@ class Persistence(Service):
         self.saves_in_progress += 1
         self._node.compact(done, for_absent=not compact_all)
         return reply
+
+
+def persistence_of(
+    node: ConsensusNode[Any],
+    dumps: Dumps | None,
+    is_current: Callable[[], bool],
+    gate: Callable[[], ClientGate],
+) -> Persistence:
+    """`is_current` is for `SavePoints`, and `gate` for `LastSave`."""
+    if dumps is None:
+        return Persistence(node)
+    return Persistence(node, dumps, SavePoints(node, dumps, is_current), LastSave(node, gate, dumps))
 
 
 def flush_soon(node: ConsensusNode[Any]) -> None:
