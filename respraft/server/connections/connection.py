@@ -17,8 +17,8 @@ exactly one reply for each command closes the connection. `pending.py` lists wha
 at once. Otherwise it waits for its turn (`runtime/scheduler.py`). The number of bytes and commands in
 one turn is limited.
 
-`socket.py` decides when the socket is read, and limits the memory that a client uses. `carrier.py` lists the
-methods that a link from a proxy replaces.
+`socket.py` decides when the socket is read, and limits the memory that a client uses. `ending.py` has the
+stages in which a connection ends. `carrier.py` lists the methods that a link from a proxy replaces.
 """
 
 import asyncio
@@ -53,6 +53,7 @@ from respraft.server.commands.client import unblock_client
 from respraft.server.commands.dispatch import execute
 from respraft.server.commands.subscribing import CHANGES, SubscriptionChanges
 from respraft.server.commands.views import Ask, LocalReply, NoReply
+from respraft.server.connections.ending import Event
 from respraft.server.connections.interface import Owner, Registry
 from respraft.server.connections.pending import Awaited, HeldBack, Invalidations, Pending, Submitted
 from respraft.server.connections.pipeline import RequestQueue, encode_with
@@ -126,7 +127,6 @@ class ClientConnection(ClientSocket):
         self.show: Callable[[ClientConnection, list[Command]], None] | None = None
         """Gets the commands of this client while somebody monitors them."""
         self.at_sentinel = False
-        self.is_leaving = False
         self.stale_reads = False
         self.no_evict = False
         self.no_touch = False
@@ -155,7 +155,6 @@ class ClientConnection(ClientSocket):
         self._switchover = server.switchover
         self._hangs = server.hangs
         self._hangs_seen = server.hangs.count_before_accept()
-        self._has_departed = False  # True: it may have closed during a hang, and the decision is pending.
 
     def __repr__(self) -> str:
         return f"client {self.id} at {self.address}"
@@ -229,18 +228,24 @@ class ClientConnection(ClientSocket):
 
     def close_after_reply(self) -> None:
         """Execute no more commands, and close when the present replies are written."""
-        self._closing = True
+        self.ending.take(Event.CLOSE)
 
     def finish(self) -> None:
         """Answer the commands that have arrived, up to one that would block, and close."""
-        self._ended = True
+        self.ending.take(Event.FINISH)
         self.end_wait()
         if not self.in_flight:
             self._when_idle()
 
+    def send_away(self) -> None:
+        """Finish, because this node stops. A proxy resumes its connection elsewhere."""
+        self.hand_over()
+        self.ending.take(Event.SEND_AWAY)
+        self.finish()
+
     def stop(self) -> None:
         """Execute no more commands, answer those in flight, and close."""
-        self._closing = True
+        self.ending.take(Event.CLOSE)
         self._queue.clear()
         if not self.in_flight:
             self._when_idle()
@@ -249,7 +254,7 @@ class ClientConnection(ClientSocket):
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Drop all waiting requests. Commands in flight are executed, and their replies are dropped."""
-        if self._has_departed:
+        if self.ending.is_interrupted:
             self._transport = None
             return
         pending = self._pending
@@ -261,7 +266,7 @@ class ClientConnection(ClientSocket):
     def data_received(self, data: bytes) -> None:
         """Parse and execute requests, as far as this is fair to other clients."""
         self._effects.deliver_early()
-        if self._closing or (self._head is not None and self._greets(self._head + data)):
+        if self.ending.is_closing or (self._head is not None and self._greets(self._head + data)):
             return
         self.last_active_ms = self._upstream.now_ms
         self.input_bytes += len(data)
@@ -323,7 +328,8 @@ class ClientConnection(ClientSocket):
             self._notice_hang()
         if self._switchover.watches_input:
             self._switchover.before_end(self)
-        self._ended, self._hangs_seen = True, _ALL_HANGS
+        self.ending.take(Event.FINISH)
+        self._hangs_seen = _ALL_HANGS
         if self.in_flight and self._registry.long_read_ms(self) >= GIVEN_UP_MS:
             return False
         self.end_wait()
@@ -344,7 +350,7 @@ class ClientConnection(ClientSocket):
             self.run_commands()
             if self.authenticated:
                 return data
-            if self._closing:
+            if self.ending.is_closing:
                 return b""
         else:
             self._warn("closed: it has sent too many commands without the password")
@@ -364,7 +370,7 @@ class ClientConnection(ClientSocket):
         scheduler, queue = self._scheduler, self._queue
         while self._may_run:
             if queue.empty:
-                if self._ended or self._parser.error is not None:
+                if not self.ending.expects_input or self._parser.error is not None:
                     self._when_idle()
                 return
             if not scheduler.free and (scheduler.exhausted or not self._has_little):
@@ -383,11 +389,7 @@ class ClientConnection(ClientSocket):
 
     @property
     def _may_run(self) -> bool:
-        return (
-            self._writable
-            and self._pending is None
-            and not (self._waits or self._closing or self._has_departed)
-        )
+        return self._writable and self._pending is None and not self._waits and self.ending.runs_commands
 
     @property
     def _has_little(self) -> bool:
@@ -409,7 +411,7 @@ class ClientConnection(ClientSocket):
     # -- After a hang of the node (`runtime/hangs.py`) -----------------------------------------
 
     def _notice_hang(self) -> bool:
-        """Hold the waiting commands if the client has closed during a new hang. Tell whether it has."""
+        """Interrupt the connection if the client has closed during a new hang. Tell whether it has."""
         count = 0 if self._queue.is_proxied else self._hangs.count()
         if count <= self._hangs_seen:
             return False
@@ -418,7 +420,8 @@ class ClientConnection(ClientSocket):
             return False
         connection = self._transport.get_extra_info("socket")
         if connection is not None and self._pending is None and self._hangs.may_hide_close(self.query_bytes):
-            self._has_departed = self._queue.waits = True
+            self.ending.interrupt()
+            self._queue.waits = True
             self._hangs.decide(partial(self._look_for_close, -1, LOOKS_MAX))
             return True
         if connection is None or not has_peer_closed(connection):
@@ -428,12 +431,13 @@ class ClientConnection(ClientSocket):
             age_s = (self._upstream.now_ms - self.created_ms) / 1000
         if not self._hangs.precedes_waking(age_s):
             return False
-        self._has_departed, self._hangs_seen = True, _ALL_HANGS
+        self.ending.interrupt()
+        self._hangs_seen = _ALL_HANGS
         self._hangs.decide(self._decided)
         return True
 
     def _look_for_close(self, input_before: int, looks_left: int, runs: bool) -> None:
-        has_closed = self._ended or self._transport is None
+        has_closed = not self.ending.expects_input or self._transport is None
         if runs or has_closed or self.input_bytes == input_before or not looks_left:
             self._queue.waits = False
             self._decided(runs or not has_closed)
@@ -443,7 +447,7 @@ class ClientConnection(ClientSocket):
             asyncio.get_running_loop().call_later(DRY_S, again)
 
     def _decided(self, runs: bool) -> None:
-        self._has_departed = False
+        self.ending.go_on()
         if not runs:
             self._warn("has closed while this node hung. Its waiting commands were dropped")
             self.abort()
@@ -468,7 +472,7 @@ class ClientConnection(ClientSocket):
     def may_write(self) -> bool:
         pending, server = self._pending, self._server
         is_silent = self._upstream.now_ms - self.last_active_ms >= SILENT_MS
-        if self._ended or (is_silent and pending is None and self._queue.empty):
+        if not self.ending.expects_input or (is_silent and pending is None and self._queue.empty):
             return False
         if isinstance(pending, Awaited):
             return (self in server.remote.replica_waits and not is_silent) or server.blocked.is_tried(self)
@@ -489,17 +493,29 @@ class ClientConnection(ClientSocket):
 
     # -- Before the removal of this node (`server/clients/farewell.py`) -------------------------------
 
+    @property
+    def is_leaving(self) -> bool:
+        return self.ending.is_leaving
+
+    @is_leaving.setter
+    def is_leaving(self, _value: bool) -> None:
+        self.leave_with_next_reply()
+
+    def leave_with_next_reply(self) -> None:
+        """Close with the next reply after which nothing is under way."""
+        self.ending.take(Event.ASK_TO_LEAVE)
+
     def leave_if_idle(self) -> None:
         if self._begins_to_leave():
             self._when_idle()
 
     def _begins_to_leave(self) -> bool:
         """Execute no more commands, unless a pipeline or a transaction is under way."""
-        if self._transport is None or self._closing or not self.is_at_rest:
+        if self._transport is None or self.ending.is_closing or not self.is_at_rest:
             return False
         if self.transaction is not None or self.watch.revisions:
             return False
-        self._closing = self.lingers = True
+        self.ending.take(Event.LEAVE)
         if (connection := self._transport.get_extra_info("socket")) is not None:
             cork(connection)  # A driver that has its reply must also see the close.
         return True
@@ -519,7 +535,7 @@ class ClientConnection(ClientSocket):
         local_commands = 0
         local_begin_s = 0.0
         clock_s = self._scheduler.clock_s
-        while taken < total and not self._closing and not (taken and queue.is_proxied):
+        while taken < total and not self.ending.is_closing and not (taken and queue.is_proxied):
             if queue.transaction is not None:
                 queued = queue.collect(taken)
                 if queued:
@@ -574,7 +590,7 @@ class ClientConnection(ClientSocket):
                 self.show(self, commands[self._requeued : taken])
             self._requeued = max(0, self._requeued - taken)
         queue.drop(taken)
-        if self._closing and not self.in_flight:
+        if self.ending.is_closing and not self.in_flight:
             self._when_idle()
 
     @property
@@ -693,11 +709,12 @@ class ClientConnection(ClientSocket):
         """Return what a held command waits for. None: it must fail."""
         server = self._server
         self.before_hold()
-        return self._hold.wait(server.held, server.now_ms, 0 if self._ended else server.config.client.park_ms)
+        park_ms = server.config.client.park_ms if self.ending.expects_input else 0
+        return self._hold.wait(server.held, server.now_ms, park_ms)
 
     def hang_up(self) -> bytes:
         """Close the connection in place of a reply, and execute no later command. Return no bytes."""
-        self._closing = True
+        self.ending.take(Event.CLOSE)
         return b""
 
     def _conclude(self, reply: LocalReply) -> bytes | None:
@@ -731,7 +748,7 @@ class ClientConnection(ClientSocket):
         self.resume_reading()
         # `_proceed` must end before the reply is handled, even if the reply is already there.
         reply.when_resolved(lambda reply: self._registry.answer_soon(Answer(self, 1, (reply,))))
-        if self._ended:
+        if not self.ending.expects_input:
             self.end_wait()
 
     # -- Answers -------------------------------------------------------------------------------------
@@ -870,12 +887,12 @@ class ClientConnection(ClientSocket):
         """Write replies, and continue with the next commands."""
         if self._transport is None:
             return
-        if self.is_leaving:
+        if self.ending.is_leaving:
             self._begins_to_leave()
         self.output_bytes_total += len(data)
         if data or self._withheld:
             self.send(self._transport, data)
-        if not self._queue.empty and not self._closing:
+        if not self._queue.empty and not self.ending.is_closing:
             self.advance()
         else:
             self._when_idle()
@@ -891,7 +908,7 @@ class ClientConnection(ClientSocket):
     def _run_again(self, commands: list[Command]) -> None:
         self._pending, self._queue.waits = None, False
         self._requeue(commands)
-        if self._closing:
+        if self.ending.is_closing:
             self._when_idle()
         else:
             self.advance()

@@ -259,9 +259,7 @@ class ConnectionRegistry:
     def send_away(self) -> None:
         """Let each connection close when its commands are answered. Proxies resume theirs elsewhere."""
         for client in self._unspared():
-            client.lingers = True
-            client.hand_over()
-            client.finish()
+            client.send_away()
 
     def _unspared(self) -> list[ClientConnection]:
         return [client for client in self.by_id.values() if client.id != self._spared]

@@ -29,6 +29,7 @@ from respraft.resp.replies import RESP2, encode
 from respraft.resp.requests import RequestParser
 from respraft.server.clients.login_check import address_text, host_of
 from respraft.server.commands.views import ReplyMode
+from respraft.server.connections.ending import Ending, Event
 from respraft.server.connections.interface import Owner, Registry
 from respraft.server.connections.pipeline import RequestQueue
 
@@ -97,8 +98,7 @@ class ClientSocket(asyncio.Protocol):
         self.output_bytes_total = 0
         self.held_bytes = 0
         """Memory that this client uses, including requests. Updated when it changes much."""
-        self.lingers = False
-        """Closing ends only this node's side at first. See `LINGER_S`."""
+        self.ending: Final = Ending()
         self._server = server
         self._upstream = server.upstream
         self._registry = registry
@@ -115,8 +115,6 @@ class ClientSocket(asyncio.Protocol):
         self._unsent = 0  # `output_bytes` at the last look.
         self._messages: bytearray | None = None  # Held until the reply is sent. None: send at once.
         self._withheld = b""  # Replies that leave in front of the next write.
-        self._closing = False  # True: execute no more commands, and close when all replies are written.
-        self._ended = False  # True: the client sends nothing more. Close when all commands are answered.
 
     @property
     def connected(self) -> bool:
@@ -138,7 +136,7 @@ class ClientSocket(asyncio.Protocol):
 
     def abort(self) -> None:
         """Close the connection at once. Commands in flight are executed, and their replies are dropped."""
-        self._closing = True
+        self.ending.take(Event.CLOSE)
         self._queue.clear()
         self._count_held(0)
         if self._transport is not None:
@@ -159,12 +157,12 @@ class ClientSocket(asyncio.Protocol):
             if self.address != UNKNOWN_ADDRESS:
                 self._transport.write(_SAVING if self._registry.is_shut else _TOO_MANY)
             self._transport.close()
-            self._closing = True
+            self.ending.take(Event.CLOSE)
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Drop all waiting requests. Commands in flight are executed, and their replies are dropped."""
         self._transport = None
-        self._closing = True
+        self.ending.take(Event.CLOSE)
         self._queue.clear()
         self._count_held(0)
         self._registry.disconnected(self)
@@ -188,7 +186,7 @@ class ClientSocket(asyncio.Protocol):
 
     def push(self, data: bytes) -> None:
         """Send messages that are no replies."""
-        if self._transport is None or self._closing:
+        if self._transport is None or self.ending.is_closing:
             return
         if self._messages is None:
             self.output_bytes_total += len(data)
@@ -217,7 +215,7 @@ class ClientSocket(asyncio.Protocol):
         if (
             not self._reading
             and ((self._writable and not self._queue.full) or self._reads_ahead)
-            and not self._closing
+            and not self.ending.is_closing
             and self._transport is not None
             and not self._throttle()
         ):
@@ -227,19 +225,19 @@ class ClientSocket(asyncio.Protocol):
     def watch_output(self) -> None:
         """Look whether a client that has to read does so. Call this once a second."""
         transport = self._transport
-        if transport is None or (self._writable and not (self._deaf_s or self._closing)):
+        if transport is None or (self._writable and not (self._deaf_s or self.ending.is_closing)):
             return
         connection, unsent = transport.get_extra_info("socket"), self.output_bytes
         sending = (0, 0) if connection is None else sending_state(connection)
         has_read = sending != self._sending or unsent < self._unsent or not unsent
         self._sending, self._unsent = sending, unsent
         self._deaf_s = 0 if has_read else self._deaf_s + 1
-        if self._deaf_s and not self._closing:
+        if self._deaf_s and not self.ending.is_closing:
             self._writable = True
             self._weigh()
             self.advance()
             self.resume_reading()
-        if self._deaf_s < DEAF_S_MAX or ((self._writable or self._has_room) and not self._closing):
+        if self._deaf_s < DEAF_S_MAX or ((self._writable or self._has_room) and not self.ending.is_closing):
             return
         if connection is None or has_input(connection):
             self._warn(
@@ -296,7 +294,7 @@ class ClientSocket(asyncio.Protocol):
         return True
 
     def _pause_reading(self) -> None:
-        if self._reading and not self._closing and self._transport is not None:
+        if self._reading and not self.ending.is_closing and self._transport is not None:
             self._reading = False
             self.set_reading(self._transport, False)
 
@@ -356,14 +354,14 @@ class ClientSocket(asyncio.Protocol):
         flight."""
         if self._transport is None:
             return
-        if self._parser.error is not None and not self._queue.commands and not self._closing:
+        if self._parser.error is not None and not self._queue.commands and not self.ending.is_closing:
             self._close_after_violation()
-        elif self._closing or (self._ended and self._queue.empty):
+        elif self.ending.is_closing or (not self.ending.expects_input and self._queue.empty):
             self.close_socket(self._transport)
 
     def close_socket(self, transport: asyncio.Transport) -> None:
-        if self.lingers and transport.can_write_eof() and not transport.is_closing():
-            self._closing = True
+        if self.ending.lingers and transport.can_write_eof() and not transport.is_closing():
+            self.ending.take(Event.CLOSE)
             transport.write_eof()
             asyncio.get_running_loop().call_later(LINGER_S, transport.close)
         else:
@@ -373,9 +371,9 @@ class ClientSocket(asyncio.Protocol):
         """Close the connection because of an invalid request. All commands before it have been answered."""
         violation = self._parser.error
         assert violation is not None, "the caller has checked this"
-        if self._closing or self._transport is None:
+        if self.ending.is_closing or self._transport is None:
             return
-        self._closing = True
+        self.ending.take(Event.CLOSE)
         hint = ""
         if "invalid bulk length" in violation.text:
             hint = (
