@@ -17,6 +17,11 @@ VERSION: Final = "0.9.0.dev0"
 PYTHONS: Final = ("3.14",)
 """The supported versions. rocksdict has no wheels for later ones, and publishes no sources for pip."""
 
+_WITHOUT_ZSTD: Final = (
+    "respraft needs the module compression.zstd, but this Python was built without it: build it again with "
+    "the headers of libzstd (libzstd-dev or libzstd-devel), or take the Python of conda-forge."
+)
+
 _SIGNS_OF_A_PROFILE: Final = ("--enable-optimizations", "-fprofile-use", "-fprofile-instr-use")
 """The option of Python's `configure`, and the flags of gcc and clang that it leads to."""
 
@@ -26,7 +31,7 @@ def unsupported() -> str:
     system, name = platform.system(), platform.python_implementation()
     release = ".".join(map(str, sys.version_info[:2]))
     if (system, name) == ("Linux", "CPython") and release in PYTHONS:
-        return ""
+        return "" if find_spec("_zstd") else _WITHOUT_ZSTD
     remedy = "install it with that Python" if system == "Linux" else "run it in a Linux container"
     return (
         f"respraft needs Linux and CPython {' or '.join(PYTHONS)}, but this is {name} {release} on "

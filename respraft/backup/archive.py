@@ -1,4 +1,4 @@
-"""The format of a backup: the files of a state in a tar archive that is compressed with zstandard.
+"""The format of a backup: the files of a state in a tar archive that is compressed with zstd.
 
     backup.json    what the backup contains (`Manifest`)
     state/NAME     the files of the state, as the node has them on disk
@@ -7,12 +7,13 @@
 `tar --zstd -xf FILE` unpacks a backup, and `sha256sum -c SHA256SUMS` checks it without respraft.
 
 The checksums are at the end, so that a backup can be written to a pipe. A backup without them is incomplete.
-Compression: RocksDB's files are compressed with lz4, which is made for speed. zstandard shrinks them about as
+Compression: RocksDB's files are compressed with lz4, which is made for speed. zstd shrinks them about as
 much as gzip does, and is several times as fast. Higher levels take much longer and gain little.
 """
 
 import tarfile
 from collections.abc import Callable, Iterator
+from compression import zstd
 from contextlib import contextmanager
 from functools import partial
 from hashlib import sha256
@@ -20,7 +21,6 @@ from io import BytesIO
 from typing import Any, BinaryIO, Final, Protocol, cast
 
 import msgspec
-import zstandard
 
 from respraft.backup.points import Point
 from respraft.peer.snapshot_transfer import FILES_MAX, FileSize, problem_of
@@ -35,7 +35,10 @@ STATE: Final = "state/"
 CHUNK_BYTES: Final = 1 << 20
 """How much is read, compressed or written at a time."""
 
-COMPRESSION_LEVEL: Final = 1
+COMPRESSION: Final[dict[int, int]] = {
+    zstd.CompressionParameter.compression_level: 1,
+    zstd.CompressionParameter.checksum_flag: 1,
+}
 
 _TEXT_BYTES_MAX: Final = 128 * FILES_MAX
 """Longest manifest and list of checksums: enough for the most files that a snapshot may have."""
@@ -96,9 +99,7 @@ def pack(
     """
     sums: list[str] = []
     with (
-        zstandard.ZstdCompressor(COMPRESSION_LEVEL, write_checksum=True).stream_writer(
-            file, closefd=False
-        ) as packed,
+        zstd.ZstdFile(file, "w", options=COMPRESSION) as packed,
         tarfile.open(
             fileobj=cast(Any, packed),
             mode="w|",
@@ -186,15 +187,29 @@ def opened(file: BinaryIO) -> Iterator[Backup]:
     """
     try:
         with (
-            zstandard.ZstdDecompressor().stream_reader(file, read_size=CHUNK_BYTES, closefd=False) as content,
-            tarfile.open(fileobj=cast(Any, content), mode="r|", bufsize=CHUNK_BYTES) as archive,
+            zstd.ZstdFile(file) as packed,
+            tarfile.open(fileobj=cast(Any, _Content(packed)), mode="r|", bufsize=CHUNK_BYTES) as archive,
         ):
             yield Backup(archive, _manifest(_next(archive, MANIFEST).read(_TEXT_BYTES_MAX)))
-    except (zstandard.ZstdError, tarfile.TarError) as error:
+    except (zstd.ZstdError, tarfile.TarError) as error:
         raise BadBackup(
             f"it is not a backup of respraft, or it is damaged: {error}. "
             "An RDB or AOF file of Redis needs `respraft import`"
         ) from error
+
+
+class _Content:
+    """The decompressed bytes of a backup. `tarfile` reads them."""
+
+    def __init__(self, packed: zstd.ZstdFile) -> None:
+        self._packed = packed
+
+    def read(self, size: int) -> bytes:
+        """Return the next bytes. It does not read ahead, so what follows the archive does no harm."""
+        try:
+            return self._packed.read1(size)
+        except EOFError:  # The file was cut off. The reader of the archive finds what is missing.
+            return b""
 
 
 def _next(archive: tarfile.TarFile, name: str, size: int | None = None) -> BinaryIO:

@@ -3,7 +3,7 @@
     archive/HISTORY/node-N/AFTER/AFTER_LAST_UNTIL_OFFSET.entries    a *segment*: consecutive entries
     archive/HISTORY/node-N/decisions/STAMP.entries                  a ruling, or what `respraft skip` has left
 
-A file is one zstandard frame with a checksum, around the msgpack of `_Content`. It never changes. The names
+A file is one zstd frame with a checksum, around the msgpack of `_Content`. It never changes. The names
 say all that is needed to choose files (`Segment`). A folder has the name of its first segment. After
 `FOLDER_FILES` of them the next entry ends it, so that no reader has all names in memory.
 
@@ -17,13 +17,13 @@ All functions block, and raise OSError if the place fails.
 
 import re
 from collections.abc import Iterator, Sequence
+from compression import zstd
 from contextlib import suppress
 from typing import Final, NamedTuple
 
 import msgspec
-import zstandard
 
-from respraft.backup.archive import COMPRESSION_LEVEL, BadBackup
+from respraft.backup.archive import COMPRESSION, BadBackup
 from respraft.backup.paths import BackupPath
 from respraft.backup.points import Stamp
 from respraft.raft.message import Entry
@@ -88,16 +88,26 @@ class _Content(msgspec.Struct):
 def unpack_entries(packed: bytes, file: BackupPath, history: str) -> tuple[list[Entry], int]:
     """Return the entries of a file, and the offset of Unix time in front of them. Raises BadBackup."""
     try:
-        if not 0 < zstandard.frame_content_size(packed) <= CONTENT_BYTES_MAX:
-            raise BadBackup(f"{file} is damaged: its size is wrong")
-        content = msgspec.msgpack.decode(zstandard.decompress(packed), type=_Content)
-    except (zstandard.ZstdError, msgspec.DecodeError) as error:
+        content = msgspec.msgpack.decode(_decompressed(packed, file), type=_Content)
+    except (zstd.ZstdError, msgspec.DecodeError) as error:
         raise BadBackup(f"{file} is damaged ({error})") from error
     if content.format > FORMAT:
         raise BadBackup(f"a newer respraft has written {file}, in format {content.format}")
     if (content.history, content.name) != (history, file.name):
         raise BadBackup(f"{file} is a foreign file: it is {content.name} of the history {content.history}")
     return content.entries, content.offset_ms
+
+
+def _decompressed(packed: bytes, file: BackupPath) -> bytes:
+    """Return the content of the first frame. `zstd.decompress` would take more frames, of any size."""
+    size = zstd.get_frame_info(packed).decompressed_size
+    if not size or size > CONTENT_BYTES_MAX:
+        raise BadBackup(f"{file} is damaged: its size is wrong")
+    frame = zstd.ZstdDecompressor()
+    content = frame.decompress(packed, max_length=size + 1)
+    if not frame.eof:
+        raise BadBackup(f"{file} is damaged: its size is wrong")
+    return content
 
 
 class NodeArchive:
@@ -209,7 +219,7 @@ class NodeArchive:
 
     def _write(self, file: BackupPath, entries: list[Entry], offset_ms: int) -> None:
         content = msgspec.msgpack.encode(_Content(FORMAT, self.history, file.name, offset_ms, entries))
-        file.write_bytes(zstandard.ZstdCompressor(COMPRESSION_LEVEL, write_checksum=True).compress(content))
+        file.write_bytes(zstd.compress(content, options=COMPRESSION))
 
 
 def _name_of(stamp: Stamp) -> str:

@@ -7,13 +7,13 @@ prefers that node from then on. All methods block, and raise OSError if the plac
 from bisect import bisect_left
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from compression import zstd
 from contextlib import suppress
 from functools import cached_property, lru_cache
 from itertools import pairwise
 from typing import Final, NamedTuple, TypeVar
 
 import msgspec
-import zstandard
 
 from respraft.backup.archive import BadBackup
 from respraft.backup.log_archive import BEGINNING, END, NodeArchive, Segment, unpack_entries
@@ -164,7 +164,7 @@ class LogReader:
                 continue
             count = bisect_left(waiting, folder.start, key=lambda each: each.segment.after)
             yield from waiting[:count]
-            rows = msgspec.msgpack.decode(zstandard.decompress(packed), type=list[tuple[Segment, int]])
+            rows = msgspec.msgpack.decode(zstd.decompress(packed), type=list[tuple[Segment, int]])
             waiting = sorted(waiting[count:] + [Copy(segment, folder, size) for segment, size in rows])
         yield from waiting
 
@@ -174,7 +174,7 @@ class LogReader:
             for name, size in self._place_of(folder).sizes().items()
             if (segment := Segment.named(name)) and max(segment.after.entry, segment.last.entry) < 1 << 64
         ]
-        return zstandard.compress(msgspec.msgpack.encode(rows), 1)
+        return zstd.compress(msgspec.msgpack.encode(rows), 1)
 
     def _route(self, after: Stamp, until: Stamp, towards: Stamp, bad: Collection[Copy]) -> Iterator[Piece]:
         """Yield consecutive pieces. They are long, so that few files are read."""

@@ -25,12 +25,13 @@ def errors_of(pretence: str, entry: str) -> tuple[int, list[str]]:
         ("platform.python_implementation = lambda: 'PyPy'", "PyPy 3."),
         ("sys.version_info = (3, 13, 0)", "CPython 3.13 on"),
         ("sys.version_info = (3, 15, 0)", "CPython 3.15 on"),
+        ("sys.modules['_zstd'] = None", "compression.zstd"),
     ],
 )
 def test_the_program_the_build_and_the_library_refuse_with_one_sentence(pretence: str, named: str) -> None:
     code, [sentence] = errors_of(pretence, "import respraft.__main__")
     assert code == 2
-    assert sentence.startswith("respraft needs Linux") and named in sentence
+    assert sentence.startswith("respraft needs ") and named in sentence
     assert errors_of(pretence, "import build_backend") == (1, [sentence])
     assert errors_of(pretence, "from respraft import Node")[1][-1] == f"ImportError: {sentence}"
 

@@ -5,12 +5,12 @@ import io
 import random
 import shutil
 import subprocess
+from compression import zstd
 from pathlib import Path
 from typing import Final
 
 import msgspec
 import pytest
-import zstandard
 
 from respraft.backup.archive import CHUNK_BYTES, FORMAT, BadBackup, Manifest, opened, pack
 
@@ -79,6 +79,15 @@ def test_a_backup_that_was_cut_off_is_refused() -> None:
             unpacked(backup[:size])
 
 
+def test_the_manifest_of_a_backup_that_was_cut_off_can_be_read() -> None:
+    with opened(io.BytesIO(packed()[: CHUNK_BYTES // 2])) as backup:
+        assert backup.manifest == MANIFEST
+
+
+def test_padding_behind_a_backup_is_ignored() -> None:
+    assert unpacked(packed() + bytes(512)) == CONTENTS
+
+
 def test_a_flipped_bit_is_found() -> None:
     backup = packed()
     for place in range(10, len(backup), len(backup) // 20):
@@ -90,15 +99,13 @@ def test_a_flipped_bit_is_found() -> None:
 
 def test_wrong_data_with_a_right_archive_is_found() -> None:
     """As after damage in the memory of the machine that has compressed it."""
-    plain = zstandard.ZstdDecompressor().stream_reader(packed()).read()
+    plain = zstd.decompress(packed())
     wrong = plain.replace(b"MANIFEST-000005", b"MANIFEST-000006")
     with pytest.raises(BadBackup, match="checksums do not match"):
-        unpacked(zstandard.ZstdCompressor().compress(wrong))
+        unpacked(zstd.compress(wrong))
 
 
-@pytest.mark.parametrize(
-    "content", [b"", b"hello", b"REDIS0010", zstandard.ZstdCompressor().compress(b"x" * 5000)]
-)
+@pytest.mark.parametrize("content", [b"", b"hello", b"REDIS0010", zstd.compress(b"x" * 5000)])
 def test_another_file_is_refused(content: bytes) -> None:
     with pytest.raises(BadBackup, match="not a backup of respraft"):
         unpacked(content)
