@@ -65,14 +65,19 @@ def distances(vectors: bytes, query: bytes, number_type: bytes, metric: bytes) -
 @cache
 def chosen() -> Callable[[bytes, bytes, bytes, bytes], list[float]]:
     """Return the function for `distances` in this process. Log why, if it is the slow one."""
-    problem = numpy_obstacle() or _numpy_mistake()
-    if not problem:
+    pip = f"{shell_words(sys.executable)} -m pip install"
+    if problem := numpy_obstacle():
+        remedy = f"Give a virtual machine a newer processor model, or run `{pip} 'numpy<2.4'`"
+    elif problem := _numpy_mistake():
+        remedy = (
+            "Install the tested version: in the source directory of respraft, run "
+            f"`{pip} --force-reinstall -c constraints.txt numpy`"
+        )
+    else:
         return with_numpy
     _log.warning(
         f"the package numpy {of_package('numpy')} {problem}. Vector searches give the same results without "
-        "it, but are much slower. Install the tested version: in the source directory of respraft, run "
-        f"`{shell_words(sys.executable)} -m pip install --force-reinstall -c constraints.txt numpy`, and "
-        "restart the node"
+        f"it, but are much slower. {remedy}, and restart the node"
     )
     return without_numpy
 

@@ -65,3 +65,4 @@ def test_a_numpy_that_needs_another_processor_is_not_imported(tmp_path):
     (tmp_path / "numpy-2.4.0.dist-info/METADATA").write_text("Name: numpy\nVersion: 2.4.0\n")
     warning = warning_of_search("", PYTHONPATH=str(tmp_path), GLIBC_TUNABLES="glibc.cpu.hwcaps=-SSE4_2")
     assert "numpy 2.4.0 needs a processor with x86-64-v2" in warning
+    assert "pip install 'numpy<2.4'" in warning
