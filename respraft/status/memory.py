@@ -38,11 +38,12 @@ process would stay as large as at its busiest moment, and would grow with each b
 
 RELEASE_BYTES_MAX: Final = 512 << 20
 """A larger process does that only after a peak, and in steps. No thread can allocate during `malloc_trim`,
-which takes 0.1 s for each GB of a fragmented heap. To ask how much is free would take nearly as long."""
+which on a large heap outlasts an election timeout (docs/performance.md#returning-memory). To ask how much is
+free would take nearly as long."""
 
 PEAK_SHARE: Final = 4
 PEAK_BYTES_MIN: Final = 64 << 20
-"""A peak has passed when what no cache and no client holds has grown by this part of the process, and by so
+"""A peak has passed when what no cache and no client uses has grown by this part of the process, and by so
 many bytes. A small process then releases in steps too, because its next full release may be minutes away."""
 
 STEP_S: Final = 0.001
@@ -117,33 +118,55 @@ async def release_in_steps() -> None:
             until_s = time.monotonic() + STEP_S
 
 
-async def keep_releasing(held_bytes: Callable[[], int]) -> None:
-    """Return free memory until the task is cancelled. `held_bytes` tells what caches and clients hold.
+def _release_at_once() -> float:
+    """Collect garbage and return free memory. Return the time before which this must not be repeated."""
+    began_s = time.thread_time()
+    if sys.getallocatedblocks() <= COLLECTED_OBJECTS_MAX:
+        gc.collect()
+    release_free_memory()
+    return time.monotonic() + RELEASE_REST * (time.thread_time() - began_s)
 
-    Other memory, such as open transactions, may still be in use at a release. So that is repeated after
-    pauses that double, until the process is nearly as small as before.
+
+class _Peaks:
+    """Watches the *spare* memory, which no cache and no client uses, for the end of a peak.
+
+    Some of it, such as open transactions, may still be in use at a release. So that is repeated after pauses
+    that double, until the process is nearly as small as before.
     """
-    rested_s, spare_min = 0.0, resident_bytes() - held_bytes()
-    spare_min_ever, looks = spare_min, 0
+
+    def __init__(self, used_bytes: Callable[[], int]) -> None:
+        self._used_bytes = used_bytes
+        self._least_since_release = self._least_ever = resident_bytes() - used_bytes()
+        self._looks = 0  # Since the last peak.
+
+    def needs_release(self, resident: int) -> bool:
+        """Take a look at a process of this size."""
+        spare, peak = resident - self._used_bytes(), max(resident // PEAK_SHARE, PEAK_BYTES_MIN)
+        self._least_since_release = min(self._least_since_release, spare)
+        self._least_ever = min(self._least_ever, self._least_since_release)
+        self._looks = 1 if spare - self._least_since_release > peak else self._looks + 1
+        return spare - self._least_ever > peak and self._looks.bit_count() == 1
+
+    def note_release(self) -> None:
+        self._least_since_release = resident_bytes() - self._used_bytes()
+
+
+async def keep_releasing(used_bytes: Callable[[], int]) -> None:
+    """Return free memory until the task is cancelled. `used_bytes` tells what caches and clients use.
+
+    Each process releases in steps after a peak. A small one also releases at once, whenever it has rested.
+    """
+    peaks, rested_s = _Peaks(used_bytes), 0.0
     while True:
         await asyncio.sleep(RELEASE_S)
-        resident = resident_bytes()
-        spare, peak = resident - held_bytes(), max(resident // PEAK_SHARE, PEAK_BYTES_MIN)
-        spare_min = min(spare_min, spare)
-        spare_min_ever = min(spare_min_ever, spare_min)
-        looks = 1 if spare - spare_min > peak else looks + 1
-        if spare - spare_min_ever > peak and looks.bit_count() == 1:
+        if peaks.needs_release(resident := resident_bytes()):
             await release_in_steps()
-            spare_min = resident_bytes() - held_bytes()
-            if resident > RELEASE_BYTES_MAX:
+            peaks.note_release()
+            if resident > RELEASE_BYTES_MAX:  # If it has become small, the remainder follows now.
                 rested_s = 0.0
         if resident_bytes() <= RELEASE_BYTES_MAX and time.monotonic() >= rested_s:
-            began_s = time.thread_time()
-            if sys.getallocatedblocks() <= COLLECTED_OBJECTS_MAX:
-                gc.collect()
-            release_free_memory()
-            rested_s = time.monotonic() + RELEASE_REST * (time.thread_time() - began_s)
-            spare_min = resident_bytes() - held_bytes()
+            rested_s = _release_at_once()
+            peaks.note_release()
 
 
 def peak_bytes() -> int:
