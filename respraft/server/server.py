@@ -109,8 +109,14 @@ class Server(Service):
             self, node.replica, lambda: node.node_id, loop.call_soon
         )
         self.pause = Pause(loop, self.clients.renew_checks, self.machine.only_reads)
-        self.stats = Stats(services, lambda: self.config.client, self.clients.totals, loop.call_soon)
-        self.stats.views, self.stats.events = views, events
+        self.stats = Stats(
+            services,
+            lambda: self.config.client,
+            self.clients.totals,
+            loop.call_soon,
+            views=views,
+            events=events,
+        )
         switch_master = self._create_pubsub(services, loop)
         self._create_logins(self._at_level(standalone))
         self.upstream: Gateway = Gateway(self, services, self.clients, admin.guard, groups)

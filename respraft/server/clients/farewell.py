@@ -42,8 +42,8 @@ GROUPS_S: Final = 1.5
 
 
 class Leaver(Protocol):
-    is_leaving: bool
-    """The connection closes with the next reply after which nothing is under way."""
+    def leave_with_next_reply(self) -> None:
+        """Close with the next reply after which nothing is under way."""
 
     def leave_if_idle(self) -> None: ...
 
@@ -121,7 +121,7 @@ class Farewell(Service):
                 self._tasks.spawn(self._redirect_meanwhile(ports))
                 clients = ports.leavers()
                 for client in clients:
-                    client.is_leaving = True
+                    client.leave_with_next_reply()
                 await asyncio.sleep(NEXT_REPLY_S)
                 for client in clients:
                     client.leave_if_idle()
