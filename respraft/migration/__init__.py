@@ -12,7 +12,7 @@ router.py        sends each command to the group of a sharded cluster that owns 
 omissions.py     what an import has left out
 importer.py      imports RDB entries, and the commands of an AOF or a replication stream
 import_files.py  checks and imports an RDB file, an AOF, or a directory of them
-hold.py          lets only the source expire the imported keys
+reprieve.py      lets only the source expire the imported keys
 late_writes.py   finds the keys that may be lost where that is not possible
 source.py        finds the masters of a running source, also behind a Sentinel or in a Redis Cluster
 shards.py        imports one shard of a Redis Cluster among the others

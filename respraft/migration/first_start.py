@@ -19,7 +19,7 @@ from respraft.backup.new_cluster import founder
 from respraft.backup.restore import restore_state
 from respraft.config import Config, ConfigError
 from respraft.keyspace.rows.record import DATABASES
-from respraft.migration.import_files import Checked, check, hold_files, size_of
+from respraft.migration.import_files import Checked, check, open_files, size_of
 from respraft.migration.known_files import KnownFiles
 from respraft.migration.redis_directory import LOADED_NOTE
 from respraft.migration.redis_files import RedisFiles, decide, refuse_running_redis
@@ -137,14 +137,14 @@ def _checked(config: Config, source: Path, stack: ExitStack) -> list[Checked]:
     """Return the files of a source, open in `stack`. As in Redis, only the last one may lack its end."""
     path, files, may_be_cut = source, [], config.storage.aof_load_truncated
     try:
-        opened = hold_files(source, stack)
+        opened = open_files(source, stack)
         sizes, last = [size_of(*each) for each in opened], opened[-1][1]
         if source == RedisFiles.of(config).rdb and sizes[0]:
             # The load finds any damage, and has no effect until its end.
-            return [Checked(source, sizes[0], sizes[0], held=last)]
+            return [Checked(source, sizes[0], sizes[0], kept_open=last)]
         progress = _Progress("checked", sum(sizes))
         for path, file in opened:
-            files.append(check(path, progress, may_be_cut=may_be_cut and file is last, held=file))
+            files.append(check(path, progress, may_be_cut=may_be_cut and file is last, kept_open=file))
     except (BadValue, ConfigError) as error:
         raise _damaged(path, error) from error
     if may_be_cut and size_of(path, last) == sizes[-1] and (cut := sizes[-1] - files[-1].size):

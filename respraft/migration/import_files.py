@@ -34,7 +34,7 @@ class Checked(NamedTuple):
     databases: frozenset[int] = frozenset()
     """Those in which it has or names keys."""
     is_shard: bool = False
-    held: BinaryIO | None = None
+    kept_open: BinaryIO | None = None
     """The open file, if a running Redis may replace or delete `path`."""
 
 
@@ -60,7 +60,7 @@ def find_files(source: Path) -> list[Path]:
     raise ConfigError(f"{source} is only a part of an AOF. Import its directory, {source.parent}")
 
 
-def hold_files(source: Path, stack: ExitStack) -> list[tuple[Path, BinaryIO]]:
+def open_files(source: Path, stack: ExitStack) -> list[tuple[Path, BinaryIO]]:
     """Open the files of `find_files`, which a Redis may be rewriting. Raises ConfigError and BadValue."""
     while True:
         paths = find_files(source)
@@ -71,21 +71,23 @@ def hold_files(source: Path, stack: ExitStack) -> list[tuple[Path, BinaryIO]]:
                 raise
 
 
-def size_of(path: Path, held: BinaryIO | None = None) -> int:
+def size_of(path: Path, kept_open: BinaryIO | None = None) -> int:
     """Return the size of a file. Raises ConfigError."""
-    with _opened(path, held) as file:
+    with _opened(path, kept_open) as file:
         return file.seek(0, 2)
 
 
-def check(path: Path, advance: Advance, *, may_be_cut: bool = False, held: BinaryIO | None = None) -> Checked:
+def check(
+    path: Path, advance: Advance, *, may_be_cut: bool = False, kept_open: BinaryIO | None = None
+) -> Checked:
     """Read a file to its end. Raises BadValue if it is damaged.
 
     With `may_be_cut`, the result leaves out an incomplete last command or transaction. So it does if a
-    `held` file is growing.
+    `kept_open` file is growing.
     """
-    size, position, database, is_shard = size_of(path, held), 0, 0, False
+    size, position, database, is_shard = size_of(path, kept_open), 0, 0, False
     databases: set[int] = set()
-    with _opened(path, held) as file:
+    with _opened(path, kept_open) as file:
         head = file.read(6)
         file.seek(0)
         if head.startswith(MAGIC):
@@ -97,7 +99,7 @@ def check(path: Path, advance: Advance, *, may_be_cut: bool = False, held: Binar
                 size = position
         elif not head.startswith((b"*", b"#")) and (head or path.suffix != ".aof"):
             raise BadValue("it is not an RDB file, and no AOF: these begin with REDIS, VALKEY or a command")
-    checked = Checked(path, position, size, is_shard=is_shard, held=held)
+    checked = Checked(path, position, size, is_shard=is_shard, kept_open=kept_open)
     try:
         for args in _commands(checked, advance):
             if args[0].upper() == b"SELECT":
@@ -105,7 +107,7 @@ def check(path: Path, advance: Advance, *, may_be_cut: bool = False, held: Binar
             elif database not in databases and keys_named(database, args):
                 databases.add(database)
     except Truncated as cut:
-        if not may_be_cut and (held is None or size_of(path, held) == size):
+        if not may_be_cut and (kept_open is None or size_of(path, kept_open) == size):
             raise
         checked = checked._replace(size=cut.whole_bytes)
     return checked._replace(databases=frozenset(databases))
@@ -119,7 +121,7 @@ def import_files(files: list[Checked], importer: Importer, advance: Advance) -> 
     """Import files that were checked. Raises ServerFailed."""
     for file in files:
         if file.commands_at:
-            with _opened(file.path, file.held) as opened:
+            with _opened(file.path, file.kept_open) as opened:
                 importer.load(RdbReader(opened, file.size), advance)
         importer.database = 0
         for args in _commands(file, advance):
@@ -146,7 +148,7 @@ def may_replace_keys(files: list[Checked], target: Target | Router) -> bool:
 
 def _keys_in(files: list[Checked]) -> Iterator[tuple[int, bytes]]:
     for file in [each for each in files if each.commands_at]:
-        with _opened(file.path, file.held) as opened:
+        with _opened(file.path, file.kept_open) as opened:
             items = RdbReader(opened, file.size).items(lambda _size: None)
             yield from ((item.database, item.key) for item in items if isinstance(item, Entry))
 
@@ -171,7 +173,7 @@ def delete_named_keys(files: list[Checked], target: Target | Router) -> None:
 
 
 def _commands(file: Checked, advance: Advance) -> Iterator[list[bytes]]:
-    with _opened(file.path, file.held) as opened:
+    with _opened(file.path, file.kept_open) as opened:
         position = opened.seek(file.commands_at)
         for count, args in enumerate(read_commands(opened, file.size)):
             yield args
@@ -187,10 +189,10 @@ def _listed(manifest: Path) -> list[Path]:
 
 
 @contextmanager
-def _opened(path: Path, held: BinaryIO | None = None) -> Iterator[BinaryIO]:
-    if held is not None:
-        held.seek(0)
-        yield held
+def _opened(path: Path, kept_open: BinaryIO | None = None) -> Iterator[BinaryIO]:
+    if kept_open is not None:
+        kept_open.seek(0)
+        yield kept_open
         return
     try:
         file = path.open("rb")

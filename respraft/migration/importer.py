@@ -54,7 +54,7 @@ class Destination(Protocol):
     omissions: Omissions
 
     def send(
-        self, database: int, command: Command, *, ordered: bool, held: bool = False, counts_as: str = ""
+        self, database: int, command: Command, *, ordered: bool, reprieved: bool = False, counts_as: str = ""
     ) -> None:
         """Send a command, with `finish` at the latest.
 
@@ -62,7 +62,7 @@ class Destination(Protocol):
             database: Of the command.
             command: It is noted among the omissions if it fails.
             ordered: It keeps its place among the other ordered commands.
-            held: It may find or leave a key whose TTL has ended.
+            reprieved: It may find or leave a key whose TTL has ended.
             counts_as: KEYS, COMMANDS or nothing.
         """
 
@@ -132,7 +132,7 @@ class Importer:
             if name == b"FLUSHALL":
                 self._forget_left_out()
             database = self.database if self.database < DATABASES else 0
-            self._send(database, divided(args), COMMANDS, ordered=True, held=name not in _WITHOUT_KEYS)
+            self._send(database, divided(args), COMMANDS, ordered=True, reprieved=name not in _WITHOUT_KEYS)
 
     def _leave_out_key(self, database: int, key: bytes) -> None:
         """Note a key in a database that a node lacks."""
@@ -172,8 +172,10 @@ class Importer:
             if counts_as == KEYS and isinstance(value, (Text, Whole, StreamValue, Json)):
                 commands = list(commands)
                 is_one = len(commands) == 1
-            held = not is_one or entry.expire_at != 0
-            self._send(entry.database, commands, counts_as, ordered=not is_one, held=held, creates=True)
+            reprieved = not is_one or entry.expire_at != 0
+            self._send(
+                entry.database, commands, counts_as, ordered=not is_one, reprieved=reprieved, creates=True
+            )
 
     def _send(
         self,
@@ -182,12 +184,12 @@ class Importer:
         counts_as: str,
         *,
         ordered: bool,
-        held: bool,
+        reprieved: bool,
         creates: bool = False,
     ) -> None:
         for command in commands if self.compat.newer_payloads else map(without_active_times, commands):
             self.target.omissions.large_keys.see(database, command, creates=creates)
-            self.target.send(database, command, ordered=ordered, held=held, counts_as=counts_as)
+            self.target.send(database, command, ordered=ordered, reprieved=reprieved, counts_as=counts_as)
             counts_as = ""
 
 

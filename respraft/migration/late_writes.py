@@ -1,4 +1,4 @@
-"""Finds the keys that an import without a hold (`hold.py`) may have lost.
+"""Finds the keys that an import without a reprieve (`reprieve.py`) may have lost.
 
 The cluster then expires keys and fields by itself. A command of the source that comes after such an expiry
 does not do what it has done in the source. The key is in doubt until the source deletes or replaces it.

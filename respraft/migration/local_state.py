@@ -71,7 +71,7 @@ class LocalState:
                 self._commit()
 
     def send(
-        self, database: int, command: Command, *, ordered: bool, held: bool = False, counts_as: str = ""
+        self, database: int, command: Command, *, ordered: bool, reprieved: bool = False, counts_as: str = ""
     ) -> None:
         if database != self._database or self._size >= BATCH_BYTES or self._arguments >= BATCH_ARGUMENTS:
             self._run()

@@ -40,14 +40,14 @@ class Router:
         assert all(part.done is self.done for part in self.parts), "the targets share their tallies"
 
     def send(
-        self, database: int, command: Command, *, ordered: bool, held: bool = False, counts_as: str = ""
+        self, database: int, command: Command, *, ordered: bool, reprieved: bool = False, counts_as: str = ""
     ) -> None:
         """See `Destination.send`."""
         name = _text(command[0]).upper()
         if name in _FOR_ALL:
             for part in self.parts if not database or name != b"FLUSHDB" else ():
                 part.finish()
-                part.send(0, command, ordered=ordered, held=held, counts_as=counts_as)
+                part.send(0, command, ordered=ordered, reprieved=reprieved, counts_as=counts_as)
                 part.finish()
                 counts_as = ""
         elif database:
@@ -55,7 +55,9 @@ class Router:
                 self.omissions.add_refused(database, command, "a sharded cluster has only database 0")
         elif divided := list(_by_slot(name, command)):
             for slot, own in divided:
-                self._owners[slot].send(0, own, ordered=ordered, held=held, counts_as=counts_as, slot=slot)
+                self._owners[slot].send(
+                    0, own, ordered=ordered, reprieved=reprieved, counts_as=counts_as, slot=slot
+                )
                 counts_as = ""
         else:
             self.omissions.add_refused(0, command, "its keys are in different slots")

@@ -52,7 +52,7 @@ class ShardImporter(Importer):
                 database, [[*target.wrapper, b"SCAN", cursor, b"COUNT", SCAN_KEYS]]
             )
             if own := [key for key in keys if self._shard.has(key)]:
-                self._target.send(database, [b"DEL", *own], ordered=True, held=True)
+                self._target.send(database, [b"DEL", *own], ordered=True, reprieved=True)
             if cursor == b"0":
                 return
 

@@ -95,7 +95,7 @@ class Target:
         self.is_touched = False
         """Whether any write was sent."""
         self.wrapper: Command = []
-        """Stands in front of the commands whose keys are held (`hold.py`)."""
+        """Stands in front of the commands whose keys are reprieved (`reprieve.py`)."""
         self.late_writes: LateWrites | None = None
         """Gets each command that the node has executed."""
         self._connection = connection
@@ -121,12 +121,13 @@ class Target:
         command: Command,
         *,
         ordered: bool,
-        held: bool = False,
+        reprieved: bool = False,
         counts_as: str = "",
         slot: int = 0,
     ) -> None:
         """See `Destination.send`. Only the commands of one `slot` keep their order."""
-        step = _Step(database, command, packed(self.wrapper + command if held else command), counts_as, slot)
+        data = packed(self.wrapper + command if reprieved else command)
+        step = _Step(database, command, data, counts_as, slot)
         most = self._argument_bytes_max
         if len(step.data) > most and any(isinstance(arg, bytes) and len(arg) > most for arg in command):
             reason = f"it has an element of more than {most} bytes. Raise client.bulk_bytes_max"

@@ -14,9 +14,9 @@ import pytest
 import redis
 
 from respraft.migration.follow import Feed, Follower
-from respraft.migration.hold import Hold
 from respraft.migration.importer import Importer
 from respraft.migration.psync import Replica
+from respraft.migration.reprieve import Reprieve
 from respraft.migration.source import Source
 from respraft.migration.target import Target
 from respraft.net.client import Connection, ServerFailed, packed
@@ -324,24 +324,24 @@ def test_a_busy_server_moves_in_and_out_without_a_difference(
     assert move(REDIS_8, shared_cluster, tmp_path, keys=100, steps=5, ttl_ms=200).differences == []
 
 
-def test_the_status_shows_a_hold_and_the_importer_notices_its_end(
+def test_the_status_shows_a_reprieve_and_the_importer_notices_its_end(
     place: str, shared_cluster: Cluster
 ) -> None:
     server = parse_server(place)
     with Connection(server) as connection, shared_cluster.client(1) as client:
         target = Target(connection)
-        with contextlib.closing(Hold(server, target)) as hold:
+        with contextlib.closing(Reprieve(server, target)) as reprieve:
             assert client.info("raft")["raft_imports"] >= 1
             eventually(
                 lambda: "Only the source expires" in " ".join(respraft("status", place).stdout.split())
             )
             client.execute_command("RAFT.IMPORT", "END", target.wrapper[-1])
-            for step in (hold.confirm, hold.end):
+            for step in (reprieve.confirm, reprieve.end):
                 with pytest.raises(ServerFailed, match="NOIMPORT"):
                     step()
 
 
-def test_a_user_who_cannot_hold_ttls_is_told_which_keys_may_be_lost(
+def test_a_user_who_cannot_reprieve_keys_is_told_which_keys_may_be_lost(
     place: str, shared_cluster: Cluster, tmp_path: Path
 ) -> None:
     with shared_cluster.client(1) as client:

@@ -32,7 +32,6 @@ from respraft.config.values import ConfigError
 from respraft.exit_codes import EXIT_FAILED, EXIT_INCOMPLETE, EXIT_OK, EXIT_WRONG
 from respraft.migration.exported import Exported
 from respraft.migration.follow import Feed, Follower
-from respraft.migration.hold import Hold, NoHold
 from respraft.migration.import_files import (
     Checked,
     check,
@@ -46,6 +45,7 @@ from respraft.migration.import_files import (
 from respraft.migration.importer import COMMANDS, KEYS, Importer
 from respraft.migration.late_writes import LateWrites
 from respraft.migration.psync import Replica
+from respraft.migration.reprieve import NoReprieve, Reprieve
 from respraft.migration.router import Router
 from respraft.migration.settings import Settings, evictions, lacks_standalone
 from respraft.migration.shards import ShardImporter
@@ -193,7 +193,7 @@ class _Import:
         self.target: Final = self._router(servers) if is_sharded(server) else self._target_at(server)
         self._importer = Importer(self.target, scratch)
         self._verifies: bool = arguments.verify or arguments.verify_after
-        self._holds: list[Hold] = []
+        self._reprieves: list[Reprieve] = []
         self._late_writes: LateWrites | None = None
         self._has_ended = False
 
@@ -239,8 +239,8 @@ class _Import:
         is_cluster = source is not None and len(source.shards) > 1
         advises = not is_cluster and lacks_standalone(self.target)
         imported = self._import_files() if source is None else self._follow(source)
-        for hold in self._holds:
-            hold.end()
+        for reprieve in self._reprieves:
+            reprieve.end()
         self._has_ended, self.target.omissions.tell = True, None
         if advises:
             say(_STANDALONE)
@@ -305,8 +305,8 @@ class _Import:
         self._importer.keeps_expired = with_commands
         try:
             for node, part in zip(self._nodes, self.target.parts, strict=True):
-                self._holds.append(self._stack.enter_context(contextlib.closing(Hold(node, part))))
-        except NoHold as reason:
+                self._reprieves.append(self._stack.enter_context(contextlib.closing(Reprieve(node, part))))
+        except NoReprieve as reason:
             if with_commands:
                 self._late_writes = LateWrites()
                 for part in self.target.parts:
@@ -320,8 +320,8 @@ class _Import:
 
     def _progress(self, advance: Callable[[int], object], size: int) -> None:
         """Stop once the cluster takes the import for ended. It would still accept keys without a TTL."""
-        for hold in self._holds:
-            hold.check()
+        for reprieve in self._reprieves:
+            reprieve.check()
         advance(size)
 
     def _import_files(self) -> list[Checked]:
@@ -432,13 +432,13 @@ class _Import:
 
         def is_done(behind: int, behind_s: float) -> bool:
             nonlocal told, was_stopped
-            for hold in self._holds:
-                hold.check()
+            for reprieve in self._reprieves:
+                reprieve.check()
             omitted = target.omissions.counts.total() + len(self._in_doubt())
             if not behind_s and follower.absence is None and not told:
                 told = True
-                for hold in self._holds:
-                    hold.confirm()
+                for reprieve in self._reprieves:
+                    reprieve.confirm()
                 state = "Incomplete, but caught up" if omitted else "Up to date"
                 print(f"{state} with {source.name}, and following it. Ctrl-C ends this.", flush=True)
             lag = f"{behind_s:.1f} s and {plural(behind, 'byte')} behind"

@@ -7,7 +7,7 @@ from contextlib import ExitStack
 import pytest
 
 from respraft.migration.first_start import build
-from respraft.migration.import_files import check, hold_files
+from respraft.migration.import_files import check, open_files
 from tests.integration.commands import respraft
 from tests.integration.ports import LOOPBACK, free_base
 from tests.integration.swapping.killed_loads import config_for
@@ -87,5 +87,5 @@ def test_a_rewrite_may_delete_the_files_meanwhile(tmp_path):
 def test_a_transaction_that_redis_is_still_appending_is_no_damage(tmp_path):
     put(tmp_path, {"a.aof": SET + commands("MULTI")})
     with ExitStack() as stack, (tmp_path / "a.aof").open("ab", buffering=0) as redis:
-        [(path, held)] = hold_files(tmp_path / "a.aof", stack)
-        assert check(path, lambda _size: redis.write(SET), held=held).size == len(SET)
+        [(path, kept_open)] = open_files(tmp_path / "a.aof", stack)
+        assert check(path, lambda _size: redis.write(SET), kept_open=kept_open).size == len(SET)

@@ -1,4 +1,4 @@
-"""Without a hold, an import names the keys that the cluster has expired too early."""
+"""Without a reprieve, an import names the keys that the cluster has expired too early."""
 
 import pytest
 

@@ -1,6 +1,6 @@
-"""The importer's side of RAFT.IMPORT: while the hold lasts, only the source expires the imported keys.
+"""The importer's side of RAFT.IMPORT: while the reprieve lasts, only the source expires the imported keys.
 
-A thread renews the hold on a connection of its own, because the import may wait for a long time: for the
+A thread renews the reprieve on a connection of its own, because the import may wait for a long time: for the
 source's snapshot, or for a long command.
 """
 
@@ -20,21 +20,21 @@ LEVEL_S: Final = 10.0
 """How long to wait for the feature level. A new cluster reaches it moments after its start."""
 
 END_S: Final = 5.0
-"""How long an import that has failed tries to end its hold, which otherwise lapses."""
+"""How long an import that has failed tries to end its reprieve, which otherwise lapses."""
 
 _NAME: Final = b"RAFT.IMPORT"
 
 
-class NoHold(Exception):
-    """The cluster cannot hold TTLs for this user. The message says why, and what to do."""
+class NoReprieve(Exception):
+    """The cluster cannot reprieve keys for this user. The message says why, and what to do."""
 
 
-class Hold:
+class Reprieve:
     def __init__(self, server: Server, target: Target) -> None:
-        """Begin a hold for the commands that `target` sends to this server.
+        """Begin a reprieve for the commands that `target` sends to this server.
 
         Raises:
-            NoHold: See there.
+            NoReprieve: See there.
             ServerFailed: The node does not work.
         """
         self._server = server
@@ -43,24 +43,24 @@ class Hold:
         self._lapse: ServerError | None = None
         self._ended = Event()
         target.wrapper = [_NAME, b"RUN", self._id]
-        Thread(target=self._keep_renewing, name="respraft-hold", daemon=True).start()
+        Thread(target=self._keep_renewing, name="respraft-reprieve", daemon=True).start()
 
     def check(self) -> None:
-        """Raise ServerFailed if the hold is known to have lapsed."""
+        """Raise ServerFailed if the reprieve is known to have lapsed."""
         if self._lapse is not None:
             raise ServerFailed(f"{self._server.address} refuses {_NAME.decode()}: {self._lapse}")
 
     def confirm(self) -> None:
-        """Ask the cluster whether the hold has lasted until now. Raises ServerFailed if not."""
+        """Ask the cluster whether the reprieve has lasted until now. Raises ServerFailed if not."""
         self._target.read(0, [[_NAME, b"RENEW", self._id]])
 
     def end(self) -> None:
-        """Let the keys expire. Raises ServerFailed if the hold has not lasted until now."""
+        """Let the keys expire. Raises ServerFailed if the reprieve has not lasted until now."""
         self._target.read(0, [[_NAME, b"END", self._id]])
         self._ended.set()
 
     def close(self) -> None:
-        """Give up a hold that has not ended."""
+        """Give up a reprieve that has not ended."""
         if not self._ended.is_set():
             self._ended.set()
             with suppress(ServerFailed), Connection(self._server, silence_s=END_S) as connection:
@@ -83,9 +83,9 @@ def _begin(target: Target) -> int:
     while isinstance(reply := target.ask(command), ServerError):
         text = str(reply)
         if text.startswith("NOPERM"):
-            raise NoHold("the user may not run RAFT.IMPORT. Give it the permission +raft.import")
+            raise NoReprieve("the user may not run RAFT.IMPORT. Give it the permission +raft.import")
         if "unknown command" in text or ("needs feature level" in text and time.monotonic() > end_s):
-            raise NoHold(f"the cluster is below feature level 3. {HOW_TO_RAISE}")
+            raise NoReprieve(f"the cluster is below feature level 3. {HOW_TO_RAISE}")
         if "needs feature level" not in text:
             raise ServerFailed(f"the cluster refuses RAFT.IMPORT: {text}")
         time.sleep(RETRY_S)
