@@ -26,6 +26,19 @@ FEATURE_LEVEL: Final = 9
 """The highest level that this release supports. A release with a new switch, command, peer message or row
 format needs a level that no earlier release has."""
 
+LIVE_LEVEL_MIN: Final = 8
+"""The level of the release before this one. Peers, groups and proxies must support it, and a node serves no
+client below it. Older data opens after a stop of all nodes (`replica/feature_level.py`)."""
+
+OLDEST_LIVE_RELEASE: Final = "0.8.0"
+"""The release of `LIVE_LEVEL_MIN`."""
+
+TOO_OLD: Final = (
+    f"a release before {OLDEST_LIVE_RELEASE}, which cannot run beside this one. Stop all nodes and proxies, "
+    f"and start them with the new release, or upgrade to {OLDEST_LIVE_RELEASE} first"
+)
+"""Follows "... runs" in the refusal of a peer, a group or a proxy."""
+
 VERSION_OF_LEVEL: Final = {1: "0.1.0", 2: "0.2.0"}
 """For the status: the releases whose nodes tell their peers only their feature level, not their version."""
 
@@ -293,9 +306,6 @@ class Compat:
         self.parses_keys: Final = level >= 9
         """The checks of ACL rules and slots take the keys of SORT, GEORADIUS* and XREAD* from the command's
         parser (`engine/catalog/earlier_keys.py`)."""
-        self.guards_peers: Final = level >= 9
-        """A peer port follows the TLS of the client port, and a handshake tells of a password
-        (`node/trust.py`)."""
 
     def has_commands_of(self, level: int) -> bool:
         """Tell whether a command exists whose definition names this level."""

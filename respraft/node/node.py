@@ -37,6 +37,7 @@ from respraft.net.tls import ToPeers
 from respraft.node.disk_probe import DiskProbes
 from respraft.node.driver import Driver
 from respraft.node.fatal import die_in_doubt, die_of_log, die_of_state
+from respraft.node.held_level import check_hold
 from respraft.node.housekeeping import Housekeeping, as_buffered
 from respraft.node.interface import BusReceiver, EffectReceiver, NodeClient, SystemClocks
 from respraft.node.log_writer import StoreWriter
@@ -156,6 +157,7 @@ class ConsensusNode[M: Machine]:
         self._credentials = self._polls()
         with contextlib.ExitStack() as opened:
             check_copy(config.node.data_dir)
+            check_hold(config)
             if log_store is None:
                 log_store = log = open_log(
                     config.node.data_dir,

@@ -68,7 +68,7 @@ class StatusLog:
         self._remind_of_secret(now)
         if status.level != self._level:
             if self._level:
-                _log.info("all members support feature level %d, and the cluster uses it now", status.level)
+                _log.info("the cluster uses feature level %d now", status.level)
             self._level = status.level
         if raft.leader != NOBODY:
             self._leader_seen_at = now

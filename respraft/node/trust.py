@@ -23,12 +23,12 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from respraft.compat import at_level
 from respraft.config import REQUIRED, Config, ConfigError, is_loopback
 from respraft.net.certificates import Certificates
 from respraft.net.socket_owner import user_at
 from respraft.peer.handshake import NEEDS_TLS, WRONG_USER, Handshake, Refusal
 from respraft.peer.interface import Introduction
+from respraft.peer_compat import PeerCompat
 from respraft.presence import exists
 from respraft.raft.configuration import Configuration
 from respraft.raft.message import NOBODY, NodeId
@@ -46,7 +46,7 @@ TLS_REMEDY: Final = (
 _LACKS_TLS: Final = "clients must use TLS, but this link has none. Compare peer.tls and [tls] of both nodes"
 
 _GUARDING_LEVEL: Final = 9
-"""The level of `Compat.guards_peers`."""
+"""The level of `PeerCompat.guards_peers`."""
 
 _READ_BYTES: Final = 4 << 20
 
@@ -129,12 +129,14 @@ class PeerTrust:
 
     def is_strict(self) -> bool:
         """Tell whether TLS is implied, and no peer is excused from it."""
-        return self._config.implies_peer_tls and self._replica.compat.guards_peers and not self.allows_clear
+        return (
+            self._config.implies_peer_tls and self._replica.peer_compat.guards_peers and not self.allows_clear
+        )
 
     def is_ready_for_tls(self) -> bool:
         """See `Introduction.is_ready_for_tls`."""
         is_fit = self._certificates is not None and not self._certificates.unfitness
-        return is_fit and self._replica.compat.guards_peers
+        return is_fit and self._replica.peer_compat.guards_peers
 
     def clear_links(self) -> dict[asyncio.Transport, Handshake]:
         """Return the open links that lack the TLS that is implied."""
@@ -174,7 +176,7 @@ class PeerTrust:
             return Refusal(WRONG_USER, _other_user(handshake.user), by_peer=False)
         if peer is None or self.allows_clear or not self._lacks_tls(handshake.connection):
             return None
-        is_excused = not self.is_strict() and not at_level(peer.level).guards_peers
+        is_excused = not self.is_strict() and not PeerCompat(peer.level).guards_peers
         return None if is_excused else Refusal(NEEDS_TLS, _LACKS_TLS, by_peer=False)
 
     def admit(self, handshake: Handshake, peer: Introduction) -> None:
@@ -188,7 +190,7 @@ class PeerTrust:
         if user is not None and (peer.node_id in known.users or not _is_own(user)):
             known = replace(known, users=known.users | {peer.node_id: user})
         self._update(known)
-        if at_level(peer.level).guards_peers:
+        if PeerCompat(peer.level).guards_peers:
             self.note_password(peer.node_id, has_one=peer.has_password)
 
     # -- Private -------------------------------------------------------------------------------------
@@ -251,7 +253,7 @@ def _other_user(user: int | None) -> str:
 
 def _is_of_earlier_release(replica: Replica, log: LogStore) -> bool:
     """Tell whether a node has a log, and neither that nor its state has reached the guarding level."""
-    if replica.compat.guards_peers or not log.last_index():
+    if replica.peer_compat.guards_peers or not log.last_index():
         return False
     index, raising = max(replica.applied_index + 1, log.first_index()), level_payload(_GUARDING_LEVEL)
     while index <= log.last_index():

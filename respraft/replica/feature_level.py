@@ -11,12 +11,21 @@ release. After it, the other members refuse a node whose release does not suppor
 finds the level in its log, its state or a snapshot, it stops.
 
 Any member can *hold* the level (`cluster.feature_level_max`). It then rises only when an operator confirms.
+
+A new cluster begins at level 1, and so may old data. Below `LIVE_LEVEL_MIN`, a node only replays the log:
+
+1. It refuses peers that support less. So each quorum that it belongs to supports that level.
+2. A leader raises the level so far at once, without the absent members. Uncommitted entries of an earlier
+   release lie in front of that entry, so they keep their meaning.
+3. Until it has applied that entry, a node is unready, and commands wait.
+
+A lower hold stops the second step. A node that has one itself does not start (`node/held_level.py`).
 """
 
 from collections.abc import Mapping
 from typing import Final, Protocol
 
-from respraft.compat import FEATURE_LEVEL
+from respraft.compat import FEATURE_LEVEL, LIVE_LEVEL_MIN
 from respraft.raft.message import NOBODY, NodeId, Term
 from respraft.raft.node import RaftNode
 from respraft.replica.payload import level_payload
@@ -63,6 +72,14 @@ def check_level(level: int, level_max: int) -> None:
         )
 
 
+def live_level(level_max: int) -> int:
+    """Return the lowest level at which a node serves, and which its peers must support.
+
+    Tests write old data with nodes that support less than `LIVE_LEVEL_MIN`.
+    """
+    return min(LIVE_LEVEL_MIN, level_max)
+
+
 class LevelRaiser:
     """The leader's part: finds out which level all members support, and raises the level of the cluster."""
 
@@ -92,42 +109,59 @@ class LevelRaiser:
             return
         # Removed members still get the log for a while. They would stop at a level that they do not support.
         receivers = {*configuration.peers_of(core.node_id), *core.peers}
-        common = min([self._level_max, *(peers[each].level if each in peers else 0 for each in receivers)])
-        if common > level and not is_confirmed:
-            common = min(
-                [common, *filter(None, [self._held_level, *(peers[n].held_level for n in receivers)])]
-            )
-        if common > level and self._proposed != (core.term, common):
+        common = self._level_max if receivers <= peers.keys() else live_level(self._level_max)
+        present = [peers[each] for each in receivers if each in peers]
+        holds = [] if is_confirmed else [self._held_level, *(peer.held_level for peer in present)]
+        common = min([common, *(peer.level for peer in present), *filter(None, holds)])
+        # A lower hold stops the raise altogether, because an absent member may not support the held level.
+        if common > level and common >= live_level(self._level_max) and self._proposed != (core.term, common):
             self._proposed = (core.term, common)
             core.propose(level_payload(common))
 
 
 class LevelWait:
-    """Keeps the commands of a new node waiting until the cluster has the level that the node supports.
+    """Until the level is high enough, commands wait as if there were no leader, and the node is unready.
 
-    A new cluster begins at level 1, and its first leader raises the level at once. No client must see it
-    before that. Commands wait as if there were no leader, and the node is not ready.
+    That is the live level, for as long as it takes. A new node also waits a moment for the level that it
+    supports, which the first leader of a new cluster raises at once.
     """
 
-    def __init__(self, core: RaftNode, level_max: int) -> None:
-        """Create it for a node that supports `level_max`."""
-        self.active = False
+    def __init__(self, core: RaftNode, level: int, level_max: int, held_level: int) -> None:
+        """Create it for a node that has applied `level`, and supports `level_max`."""
+        self.level = self._live = live_level(level_max)
+        """The level that it waits for."""
+        self.active = level < self._live
         self._core = core
-        self.level: Final = level_max
+        self._held_level = held_level
+        self._wanted = max(self._live, min(level_max, held_level or level_max))
         self._ticks = 0
 
     def begin(self) -> None:
-        """Begin the only wait of this process: its server starts without a state, or from an old backup."""
-        self.active = True
+        """Wait for the level that this node supports: it starts without a state, or is the only member."""
+        self.active, self.level = True, self._wanted
 
     def tick(self, level: int, applied_index: int, peers: Mapping[NodeId, Peer]) -> None:
-        """End the wait if the level is reached, or if it will not be reached soon."""
+        """End the wait if the level is reached. Settle for the live level if no more will come soon."""
         if not self.active:
             return
         core = self._core
         if core.leader != NOBODY and 0 < core.commit_index <= applied_index:
             self._ticks += 1
-        has_older_peer = any(
-            peer.level < self.level or 0 < peer.held_level <= level for peer in peers.values()
+        is_limited = any(
+            peer.level < self.level or 0 < peer.held_level < self.level for peer in peers.values()
         )
-        self.active = level < self.level and not has_older_peer and self._ticks < WAIT_TICKS
+        if is_limited or self._ticks >= WAIT_TICKS:
+            self.level = self._live
+        self.active = level < self.level
+
+    def obstacle(self, peers: Mapping[NodeId, Peer]) -> str:
+        """Return why this node serves no clients because of the level, or ""."""
+        if not self.active:
+            return ""
+        holds = {self._core.node_id: self._held_level, **{each: peers[each].held_level for each in peers}}
+        if self.level == self._live and (low := [each for each in holds if 0 < holds[each] < self._live]):
+            return (
+                f"node {min(low)} holds the feature level below {self._live}, where this release serves "
+                "nobody. Confirm the last upgrade first: `respraft member confirm-upgrade`"
+            )
+        return "" if self._core.leader == NOBODY else "waits for the leader to raise the feature level"

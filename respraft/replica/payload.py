@@ -202,6 +202,11 @@ def level_payload(level: int) -> bytes:
     return _HEADER.pack(KIND_LEVEL, level, 0)
 
 
+def raised_level(entry: Entry) -> int:
+    """Return the feature level to which an entry raises the cluster; 0: it is another entry."""
+    return read_header(entry.payload)[1] if kind_of(entry) == KIND_LEVEL else 0
+
+
 def verdict_payload(index: int, verdict: int) -> bytes:
     """Return the payload that decides the long entry `index`."""
     return _HEADER.pack(KIND_VERDICT, index, verdict)

@@ -29,8 +29,9 @@ from typing import Final, cast, get_args
 
 import msgspec
 
-from respraft.compat import Compat, at_level
+from respraft.compat import TOO_OLD, Compat, at_level
 from respraft.config import TICK_MS, Config
+from respraft.peer_compat import PeerCompat
 from respraft.raft import vouching
 from respraft.raft.message import (
     KIND_NORMAL,
@@ -51,7 +52,7 @@ from respraft.replica.applier import Applier
 from respraft.replica.bad_entries.deaths import Deaths
 from respraft.replica.bad_entries.suspects import Suspects
 from respraft.replica.bundle import Bundle, Client
-from respraft.replica.feature_level import LevelRaiser, LevelWait
+from respraft.replica.feature_level import LevelRaiser, LevelWait, live_level
 from respraft.replica.forwarding import Forwarding
 from respraft.replica.gate import Gate
 from respraft.replica.health import LOOK_TICKS, Health
@@ -157,7 +158,7 @@ class Replica:
         self.fingerprints = self._applier.fingerprints
         held_level = config.cluster.feature_level_max
         self.level_raiser = LevelRaiser(core, identity.level, held_level)
-        self.level_wait = LevelWait(core, min(identity.level, held_level or identity.level))
+        self.level_wait = LevelWait(core, self._applier.level, identity.level, held_level)
         self.awaits_code = False
         """While this is set, commands wait as in `level_wait` (`library/agreement.py`)."""
         self.wall_offset = WallOffset(core, self._applier)
@@ -377,6 +378,11 @@ class Replica:
         """The switches of the cluster's feature level, as far as this node has applied the log."""
         return at_level(self._applier.level)
 
+    @property
+    def peer_compat(self) -> PeerCompat:
+        """The same for the switches between running nodes."""
+        return PeerCompat(self._applier.level)
+
     def allows(self, level: int) -> bool:
         """Return whether commands and formats of this feature level may enter the log now."""
         return level <= self._applier.level
@@ -547,6 +553,8 @@ class Replica:
 
     def check_peer(self, peer: PeerIdentity) -> Objection | None:
         """Return why `peer` must be refused, or None."""
+        if peer.level < live_level(self.identity.level):
+            return Objection(f"node {peer.node_id} runs {TOO_OLD}")
         level = self._applier.level
         objection = self.membership.check_peer(peer, self.newest_life(peer.node_id))
         if objection is None and peer.level < level:
@@ -806,9 +814,7 @@ class Replica:
             return "belongs to no cluster; waits for RAFT.CLUSTER INIT or RAFT.CLUSTER JOIN"
         if core.configuration is None and core.leader == NOBODY:
             return "the cluster has not formed yet; its first start needs all members"
-        if self.level_wait.active and core.leader != NOBODY:
-            return "waits for the leader to raise the feature level of the new cluster"
-        return ""
+        return self.level_wait.obstacle(membership.linked)
 
     def _look_at_health(self) -> None:
         """If the disk hangs, give up leadership, and refuse the clients that would wait for it in vain."""

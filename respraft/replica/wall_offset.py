@@ -10,18 +10,16 @@ import logging
 from collections.abc import Iterable
 from typing import Final
 
-from respraft.compat import FEATURE_LEVEL, at_level
+from respraft.compat import at_level
 from respraft.raft.clock import TOLERANCE_MS
 from respraft.raft.message import Entry
 from respraft.raft.node import RaftNode
 from respraft.replica.applier import Applier
 from respraft.replica.payload import (
-    KIND_LEVEL,
     TIME_PAYLOAD,
-    kind_of,
     newest_offset,
     offset_payload,
-    parse_header,
+    raised_level,
 )
 
 CONFIRMING_TICKS: Final = 20
@@ -110,8 +108,7 @@ class WallOffset:
     def _record_lag(self, lag_ms: int) -> bytes:
         applier, clock = self._applier, self._core.clock
         # After a start, the entry that has raised the level may not be applied yet.
-        levels = [parse_header(each.payload)[1] for each in self._unapplied() if kind_of(each) == KIND_LEVEL]
-        level = min(max([applier.level, *levels]), FEATURE_LEVEL)
+        level = max([applier.level, *map(raised_level, self._unapplied())])
         if applier.machine.wall_offset_ms is None or not at_level(level).wall_offset:
             return b""
         clock.offset_ms += lag_ms

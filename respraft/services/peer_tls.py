@@ -5,12 +5,12 @@ import logging
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 
-from respraft.compat import at_level
 from respraft.config.values import address_of
 from respraft.keyspace.slots import Slots
 from respraft.node.node import ConsensusNode
 from respraft.node.trust import TLS_REMEDY
 from respraft.peer.handshake import Dialing
+from respraft.peer_compat import PeerCompat
 from respraft.runtime.jobs import TICK_S, Jobs
 from respraft.runtime.services import Service
 from respraft.status.findings import Finding, Kind
@@ -40,7 +40,7 @@ class PeerTls(Service):
         assert node.certificates is not None, "TLS is implied"
         unfitness = node.certificates.unfitness if self._addresses() else ""
         self._problem = unfitness or self._problem
-        if trust.allows_clear and node.replica.compat.guards_peers and not unfitness:
+        if trust.allows_clear and node.replica.peer_compat.guards_peers and not unfitness:
             answers = await asyncio.gather(*map(node.network.probe_tls, self._addresses()))
             if all(each is not None and each.is_ready_for_tls for each in answers):
                 trust.require_tls()
@@ -52,7 +52,7 @@ class PeerTls(Service):
         """Close each dialled link whose peer can use TLS by now. Return the addresses where that fails."""
         failing = set()
         for link, handshake in self._node.trust.clear_links().items():
-            is_due = handshake.peer is not None and at_level(handshake.peer.level).guards_peers
+            is_due = handshake.peer is not None and PeerCompat(handshake.peer.level).guards_peers
             if is_due and isinstance(handshake, Dialing) and (end := link.get_extra_info("peername")):
                 address = address_of(*end[:2])
                 if await self._node.network.probe_tls(address) is not None:

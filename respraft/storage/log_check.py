@@ -6,13 +6,14 @@ problem, and say what to do. No advice loses acknowledged writes silently.
 
 import re
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Final
 
 from rocksdict import AccessType, Rdict
 
 from respraft.presence import exists, is_file, matching
+from respraft.raft.message import Entry
 from respraft.storage import log_record
 from respraft.storage.directory import DataDirectory
 from respraft.storage.files import File
@@ -29,6 +30,8 @@ from respraft.storage.state_directory import StateDirectories
 CHECKED_BYTES_MAX: Final = 256 << 20
 """A start reads about so much of the committed entries, the newest ones. A log that is kept for an absent
 member may have gigabytes, and the quorum may wait for this start. Each later read checks its entries."""
+
+type _See = Callable[[Entry], None] | None
 
 _FILE_NAMES: Final = re.compile(r"\b(\d{6,}\.(?:log|sst)|MANIFEST-\d+)\b|\bCURRENT\b")
 
@@ -89,11 +92,13 @@ def check_no_state(directory: DataDirectory) -> None:
         )
 
 
-def check_log(directory: DataDirectory, bytes_max: int = sys.maxsize) -> tuple[Found, int, Tail | None]:
+def check_log(
+    directory: DataDirectory, bytes_max: int = sys.maxsize, see: _See = None
+) -> tuple[Found, int, Tail | None]:
     """Read the log. Return what it holds, the checksum of its last record, and a torn last write.
 
     That write is not part of the log. It must be cut off before the log is opened for writing.
-    For `bytes_max`, see `CHECKED_BYTES_MAX`.
+    For `bytes_max`, see `CHECKED_BYTES_MAX`. `see` gets each checked entry, as `decode_entry` gives it.
 
     Raises:
         LogDamaged: The log is damaged, or an acknowledged write is missing.
@@ -104,16 +109,16 @@ def check_log(directory: DataDirectory, bytes_max: int = sys.maxsize) -> tuple[F
     share = 1.0 if size <= bytes_max or exists(directory.path / File.LOG_READ_FAILED) else bytes_max / size
     tail = find_tail(directory.raft)
     if tail is None:
-        return *_check_database(directory, directory.raft, share), None
+        return *_check_database(directory, directory.raft, share, see), None
     with logs_without(tail, directory) as logs:
-        found, last_crc = _check_database(directory, logs, share)
+        found, last_crc = _check_database(directory, logs, share, see)
     if tail.has_later_write(found.counter + 1):
         problem = f"write {found.counter + 1} at offset {tail.offset} is damaged, and later writes follow it"
         raise _log_damaged(directory, problem, tail.file)
     return found, last_crc, tail
 
 
-def _check_database(directory: DataDirectory, logs: Path, share: float) -> tuple[Found, int]:
+def _check_database(directory: DataDirectory, logs: Path, share: float, see: _See) -> tuple[Found, int]:
     """Check the database, with the write-ahead logs in `logs`, and this share of its committed entries."""
     recycled = find_recycled_record(directory.raft, logs)
     if recycled is not None:
@@ -127,7 +132,7 @@ def _check_database(directory: DataDirectory, logs: Path, share: float) -> tuple
     except Exception as error:
         raise refusal_of(directory, error) from error
     try:
-        return _check_content(directory, database, marked, share)
+        return _check_content(directory, database, marked, share, see)
     except LogDamaged, WrongDirectory, StorageFailed:
         raise
     except Exception as error:
@@ -146,7 +151,9 @@ def refusal_of(directory: DataDirectory, error: Exception) -> LogDamaged | Stora
     return _log_damaged(directory, f"RocksDB says: {' '.join(text.split())}", file)
 
 
-def _check_content(directory: DataDirectory, database: Rdict, marked: int, share: float) -> tuple[Found, int]:
+def _check_content(
+    directory: DataDirectory, database: Rdict, marked: int, share: float, see: _See
+) -> tuple[Found, int]:
     try:
         found = _find(database)
         if found.counter < marked:
@@ -160,6 +167,11 @@ def _check_content(directory: DataDirectory, database: Rdict, marked: int, share
         skipped = int(max(0, head.commit - head.first_index) * (1 - share))
         head = head._replace(first_index=head.first_index + skipped)
         last_crc, places = log_record.check_entries(head, _records(database, head))
+        if see is not None:
+            for index, record in zip(
+                range(head.first_index, head.last_index + 1), _records(database, head), strict=False
+            ):
+                see(log_record.decode_entry(record, index))
         for index, place in places:
             read_payload(directory.raft, index, place)
         if skipped:

@@ -23,6 +23,7 @@ LAYERS: Final = (
     "presence",
     "manual",
     "compat",
+    "peer_compat",
     "costs",
     "checksum",
     "exit_codes",

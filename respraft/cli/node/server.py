@@ -41,6 +41,7 @@ from respraft.lua.arithmetic import fingerprint
 from respraft.lua.sources import Sections
 from respraft.migration.first_start import load_if_due
 from respraft.node.fatal import on_loop_error, start_status, storage_advice
+from respraft.node.held_level import check_hold
 from respraft.node.node import ConsensusNode
 from respraft.node.preflight import naming_address
 from respraft.resp.errors import ReplyError
@@ -93,6 +94,7 @@ def _serve(config: Config) -> int:
     events.begin()
     try:
         check_packages()
+        check_hold(config)
         if numpy_obstacle():
             vectors.chosen()  # It warns now, and the workers inherit the choice.
         if moved := set_aside_removed(config.node.data_dir):

@@ -179,7 +179,7 @@ def test_a_new_feature_level_is_logged(logged: Callable[[], list[str]]) -> None:
     status = status_of(cluster, 1)
     for level in (1, 1, 2, 2):
         watched.status_log.log_changes(msgspec.structs.replace(status, level=level), [1, 2, 3])
-    assert logged()[1:] == ["all members support feature level 2, and the cluster uses it now"]
+    assert logged()[1:] == ["the cluster uses feature level 2 now"]
 
 
 def test_a_peer_with_other_floating_point_functions_is_logged_once(logged: Callable[[], list[str]]) -> None:

@@ -89,6 +89,7 @@ class Node:
     disk: LogDisk
     incarnation: int
     level: int = 1  # The feature level that its release supports. With 1, no log entry raises it.
+    held_level: int = 0
     lives: int = 0
     up: bool = True
     disk_held: bool = False
@@ -258,6 +259,7 @@ class Cluster:
             founders,
             node.replica.identity.nonce,
             node.level,
+            node.held_level,
             committed_address=node.replica.membership.committed_address,
         )
 
@@ -471,12 +473,14 @@ class Cluster:
 
     def config(self, node_id: NodeId) -> Config:
         """Return a node's configuration: defaults, and the members."""
+        members = () if node_id in self.newcomers else self.members
+        held = self.nodes[node_id].held_level if node_id in self.nodes else 0
         return Config(
             node=NodeConfig(id=node_id, data_dir=Path("unused")),
             client=ClientConfig(listen=f"127.0.0.1:{7000 + node_id}"),
             peer=PeerConfig(listen=f"127.0.0.1:{7100 + node_id}"),
             http=HttpConfig(listen=f"127.0.0.1:{7200 + node_id}"),
-            cluster=ClusterConfig(id="test", members=() if node_id in self.newcomers else self.members),
+            cluster=ClusterConfig(id="test", members=members, feature_level_max=held),
             raft=self.raft,
         )
 

@@ -1,0 +1,56 @@
+"""A node does not start where a hold keeps the cluster below the live level, and changes nothing there."""
+
+from contextlib import closing
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from respraft.compat import LIVE_LEVEL_MIN
+from respraft.config import Config
+from respraft.node.held_level import check_hold
+from respraft.raft.message import KIND_NORMAL, Entry, HardState
+from respraft.replica.payload import level_payload
+from respraft.storage.interface import StartRefused
+from respraft.storage.log import open_log
+from tests.unit.replica.cluster import Cluster
+
+
+def holding(level: int, directory: Path) -> Config:
+    config = Cluster(1, form=False).config(1)
+    node, cluster = replace(config.node, data_dir=directory), replace(config.cluster, feature_level_max=level)
+    return replace(config, node=node, cluster=cluster)
+
+
+def log_a_raise(level: int, directory: Path) -> None:
+    with closing(open_log(directory, 1, "test")) as log:
+        entry = Entry(index=1, term=1, time_ms=1, kind=KIND_NORMAL, payload=level_payload(level))
+        log.append(HardState(1, 1, 1), [entry])
+
+
+def files(directory: Path) -> dict[Path, bytes]:
+    return {path: path.read_bytes() for path in directory.rglob("*") if path.is_file()}
+
+
+def test_a_cluster_that_is_held_below_the_live_level_is_refused_unchanged(tmp_path):
+    log_a_raise(LIVE_LEVEL_MIN - 1, tmp_path)
+    before = files(tmp_path)
+    with pytest.raises(StartRefused, match=f"has feature level {LIVE_LEVEL_MIN - 1}, .* Confirm first"):
+        check_hold(holding(LIVE_LEVEL_MIN - 1, tmp_path))
+    assert files(tmp_path) == before
+
+
+@pytest.mark.parametrize("held", [0, LIVE_LEVEL_MIN])
+def test_old_data_without_such_a_hold_starts(held, tmp_path):
+    log_a_raise(2, tmp_path)
+    check_hold(holding(held, tmp_path))
+
+
+def test_a_hold_is_harmless_if_only_the_log_has_the_raise(tmp_path):
+    log_a_raise(LIVE_LEVEL_MIN, tmp_path)
+    check_hold(holding(LIVE_LEVEL_MIN - 1, tmp_path))
+
+
+def test_a_new_cluster_cannot_be_held_below_the_live_level(tmp_path):
+    with pytest.raises(StartRefused, match="Remove the setting, or raise it"):
+        check_hold(holding(LIVE_LEVEL_MIN - 1, tmp_path))
