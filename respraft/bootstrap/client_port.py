@@ -54,7 +54,6 @@ async def ask(
     *args: str,
     timeout_s: float,
     password: str,
-    raw_password: str = "",
     tls: Outgoing | None = None,
 ) -> Any:
     """Send a command and return the reply: bytes, int, list or None. A simple string is returned as bytes.
@@ -64,7 +63,6 @@ async def ask(
         args: The command.
         timeout_s: How long to wait for the reply.
         password: `client.requirepass`, which is the same on all nodes of a cluster.
-        raw_password: `Config.raw_password`. A node of 0.2.0 with the same file accepts only this one.
         tls: How to connect; None: without TLS.
 
     Raises:
@@ -72,9 +70,7 @@ async def ask(
         NoAnswer: There was no usable reply within `timeout_s`. The command may have been executed.
         ReplyError: The reply is an error.
     """
-    async with sent(
-        address, *args, timeout_s=timeout_s, password=password, raw_password=raw_password, tls=tls
-    ) as stream:
+    async with sent(address, *args, timeout_s=timeout_s, password=password, tls=tls) as stream:
         return _value_of(await stream.reply())
 
 
@@ -84,14 +80,13 @@ async def sent(
     *args: str,
     timeout_s: float | None,
     password: str,
-    raw_password: str,
     tls: Outgoing | None,
     bytes_max: int | None = REPLY_BYTES_MAX,
 ) -> AsyncIterator[Stream]:
     """Send a command, if any, and yield its connection. Arguments and errors are those of `ask`."""
     try:
         host, port = parse(address)
-        server = Server(host=host, port=port, password=password, password_as_saved=raw_password)
+        server = Server(host=host, port=port, password=password)
         stream = await Stream.open(server, tls or Outgoing(), CONNECT_S, bytes_max)
     except ConfigError as error:
         raise CannotConnect(str(error)) from error
@@ -112,7 +107,7 @@ async def sent(
 
 async def probe(address: str, tls: Outgoing, timeout_s: float) -> wire.Status | None:
     """Return what a node tells a proxy, which needs no login. None: it tells nothing. Raises NoAnswer."""
-    async with sent(address, timeout_s=timeout_s, password="", raw_password="", tls=tls) as stream:
+    async with sent(address, timeout_s=timeout_s, password="", tls=tls) as stream:
         stream.writer.write(wire.GREETING + wire.probe_of(bytes(16)))
         read = stream.reader.readexactly
         with contextlib.suppress(EOFError, ConnectionError, msgspec.DecodeError):
@@ -154,7 +149,6 @@ def login_of(node: ConsensusNode[Any]) -> dict[str, Any]:
     client = node.config.client
     return {
         "password": client.requirepass,
-        "raw_password": node.config.raw_password,
         "tls": Outgoing(client.tls, node.certificates),
     }
 

@@ -292,14 +292,8 @@ def _at_join(heard: Heard) -> list[Answer]:
 
 
 def _is_foreign(disk: Disk, answer: Answer) -> bool:
-    origin = _origin_of(answer)
-    return answer.cluster_id != disk.cluster_id or (origin != disk.origin and 0 not in (origin, disk.origin))
-
-
-def _origin_of(answer: Answer) -> int:
-    """A node before 0.7.0 tells it only when it dials. 0: unknown."""
-    caller = answer.contact.caller
-    return answer.origin or (caller.origin if caller is not None else 0)
+    has_other_origin = answer.origin != disk.origin and 0 not in (answer.origin, disk.origin)
+    return answer.cluster_id != disk.cluster_id or has_other_origin
 
 
 def _listed_as(answer: Answer) -> NodeId:
@@ -310,10 +304,7 @@ def _listed_as(answer: Answer) -> NodeId:
     caller = answer.contact.caller
     if caller is None or not caller.is_trusted or answer.state == "refused":
         return NOBODY
-    if caller.origin and (caller.cluster_id, caller.origin) != (
-        answer.cluster_id,
-        answer.origin or caller.origin,
-    ):
+    if caller.origin and (caller.cluster_id, caller.origin) != (answer.cluster_id, answer.origin):
         return NOBODY  # The caller has moved, and another cluster has its stored address.
     member = answer.member(caller.sought)
     # A node gets its vote only after a committed entry has added it.
@@ -324,7 +315,7 @@ def _listed_as(answer: Answer) -> NodeId:
 def _is_outgrown(disk: Disk, answer: Answer) -> bool:
     """A node that is being added may have an entry that a crash has taken from the leader. A voter cannot."""
     own, other = disk.configuration, answer.member(answer.node_id)
-    if own is None or not disk.is_alone or _origin_of(answer) != own.origin or other is None:
+    if own is None or not disk.is_alone or answer.origin != own.origin or other is None:
         return False
     return other.voter and other.id != disk.node_id and other.id not in own.removed_ids
 

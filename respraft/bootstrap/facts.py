@@ -106,7 +106,7 @@ class Listed(NamedTuple):
 
 
 class Answer(msgspec.Struct, frozen=True, kw_only=True):
-    """A reply to RAFT.STATUS. Releases before 0.7.0 tell nothing from `origin` on."""
+    """A reply to RAFT.STATUS."""
 
     contact: Contact
     node_id: NodeId = NOBODY

@@ -1,8 +1,8 @@
 """Asks other nodes which cluster they belong to, if any.
 
 With a cluster secret, a question goes to the peer port. If only the client address is known, that port tells
-where the peer port is, as it tells a proxy its status: without a login. Without a secret, and for nodes
-before 0.7.0, the question goes to the client port, with the password of the user `default`.
+where the peer port is, as it tells a proxy its status: without a login. Without a secret, the question goes
+to the client port, with the password of the user `default`.
 """
 
 import asyncio
@@ -19,6 +19,7 @@ from respraft.bootstrap import client_port
 from respraft.bootstrap.client_port import CannotConnect, LoginRefused, NoAnswer
 from respraft.bootstrap.facts import Answer, Contact, Heard, Lack, Listed, Silence
 from respraft.bootstrap.peer_port import ELSEWHERE, Request, digests_of
+from respraft.compat import TOO_OLD
 from respraft.config import Config, ConfigError, parse_address
 from respraft.config.defaults import PEER_OFFSET
 from respraft.config.values import address_of
@@ -74,9 +75,7 @@ class Inquiry:
         """Send a command, and return the reply. The errors are those of `client_port.ask`."""
         config, certificates, secret = self._credentials()
         tls = Outgoing(config.client.tls, certificates)
-        request = Request(
-            [word.encode() for word in words], digests_of([config.client.requirepass, config.raw_password])
-        )
+        request = Request([word.encode() for word in words], digests_of([config.client.requirepass]))
         peer = contact.peer
         if not peer and (caller := self._callers().get(contact.client)) is not None:
             # It has told its stored address, where another node may be by now.
@@ -99,7 +98,6 @@ class Inquiry:
             *words,
             timeout_s=timeout_s,
             password=config.client.requirepass,
-            raw_password=config.raw_password,
             tls=tls,
         )
 
@@ -107,7 +105,10 @@ class Inquiry:
         """Return the node's reply to RAFT.STATUS, or why there is none."""
         address = contact.client or contact.peer
         try:
-            return _answer(contact, fields_of(await self.ask(contact, "RAFT.STATUS", timeout_s=timeout_s)))
+            status = fields_of(await self.ask(contact, "RAFT.STATUS", timeout_s=timeout_s))
+            if "cluster_id" in status and "members_committed" not in status:
+                return Silence(contact, Lack.CLOSED, f"{address} runs {TOO_OLD}")
+            return _answer(contact, status)
         except LoginRefused as error:
             return Silence(contact, Lack.CLOSED, str(error))
         except ReplyError as error:
@@ -247,7 +248,6 @@ def _answer(contact: Contact, status: dict[str, Any]) -> Answer:
         )
         for each in map(fields_of, status["members"])
     )
-    has_no_tail = status.get("commit_index") == status.get("last_index")  # All that 0.7.0 tells.
     return Answer(
         contact=contact,
         node_id=status["node_id"] or NOBODY,
@@ -256,10 +256,10 @@ def _answer(contact: Contact, status: dict[str, Any]) -> Answer:
         leader_id=status["leader_id"] or NOBODY,
         members=members,
         next_node_id=int(status["next_node_id"]),
-        origin=int(status.get("origin", b"0"), 16),
-        life=int(status.get("life", b"0"), 16),
-        is_lone_founder=bool(status.get("lone_founder")),
-        is_committed=bool(status.get("members_committed", has_no_tail)),
+        origin=int(status["origin"], 16),
+        life=int(status["life"], 16),
+        is_lone_founder=bool(status["lone_founder"]),
+        is_committed=bool(status["members_committed"]),
         seeks=tuple(int(each, 16) for each in status["seeks"]) if "seeks" in status else None,
         is_emptied=bool(status.get("emptied")),
         recoveries=tuple(

@@ -23,8 +23,8 @@ members refuse it.
 without the replaced one, and the new node votes only when it has caught up. Without a quorum, the node waits.
 
 **No new vote.** A replacement has the role of the member that it replaces. The leader sees to that. The node
-also asks for that role, because a leader of 0.7.0 gives it the one that it asks for. A learner that was
-removed replaces nobody, and goes by its own note (`arrival.keep_role`).
+also asks for that role, in case it has had to remove that member first. A learner that was removed replaces
+nobody, and goes by its own note (`arrival.keep_role`).
 
 **No living member is replaced.** The leader must find the new node at the member's own address, and must not
 have heard from the member for an election timeout (`replica/membership/reconfiguration.py`).
@@ -269,9 +269,7 @@ class Joining:
         replaced = [each for each in member.members if each.id == replaces or each.peer == self._peer]
         if replaces and replaced:
             self._voter = any(each.voter or each.is_catching_up for each in replaced)
-        elif self._learner is not None and (
-            not self._learner.origin or member.origin in (0, self._learner.origin)
-        ):
+        elif self._learner is not None and self._learner.origin in (0, member.origin):
             self._voter = False
 
     def _say(self, problem: str) -> None:

@@ -30,7 +30,6 @@ from respraft.bootstrap.decision import ASKING, ASKING_S, Act, decide, successor
 from respraft.bootstrap.facts import Contact, Heard, Program, Run, Successor
 from respraft.bootstrap.inquiry import Inquiry
 from respraft.bootstrap.own import disk_of, settings_of
-from respraft.compat import at_level
 from respraft.node.node import ConsensusNode
 from respraft.peer.failure import OF_STRANGERS
 from respraft.raft.configuration import Configuration, Member, Recovery
@@ -73,9 +72,6 @@ class _Told(msgspec.Struct, frozen=True):
     successor: Successor | None = None
     wants_answer: bool = False
 
-
-_OLDER_RELEASE: Final = _Told(math.inf, has_asked=True)
-"""It tells nothing, and a rolling upgrade must not stop a cluster."""
 
 _decode: Final = msgspec.msgpack.Decoder(_Told).decode
 
@@ -182,8 +178,7 @@ class Succession(Service):
     # -- The members of this cluster -------------------------------------------------------------------
 
     def link_up(self, peer: NodeId) -> None:
-        tells = at_level(self._node.replica.membership.linked[peer].level).tells_runs
-        self._peers[peer] = None if tells else (self._now_s(), _OLDER_RELEASE)
+        self._peers[peer] = None
         self.update()
         self._tell(peer, wants_answer=True)
 

@@ -114,7 +114,7 @@ class ChangedLogins(Service):
 
     def _note_acl_file(self, content: bytes) -> None:
         """The cluster has the users of this file, so they must not undo later changes at the next start."""
-        lines = UserLines(self._server.compat.for_acl_file())
+        lines = UserLines(self._server.compat)
         if not any(lines.read(content)):
             self._lines = self._digests(lines.rules)
             self.note_users()

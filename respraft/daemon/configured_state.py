@@ -16,7 +16,6 @@ from respraft.daemon.changed_logins import ChangedLogins
 from respraft.daemon.configured_users import ConfiguredUsers
 from respraft.daemon.lifecycle import Lifecycle
 from respraft.engine.catalog.definition import Args
-from respraft.keyspace.settings import has_setting
 from respraft.logs import printable
 from respraft.resp.errors import ReplyError, quoted
 from respraft.runtime.jobs import Jobs, retry, until
@@ -129,7 +128,7 @@ class ConfiguredState(Service):
     def _disabling(self) -> list[Args]:
         server, node_id = self._server, self._server.node.node_id
         members = server.replica.membership.newest
-        if members is None or node_id not in members.ids() or not server.replica.compat.disables_commands:
+        if members is None or node_id not in members.ids():
             return []
         return server.disabled.changes(node_id, members.ids())
 
@@ -164,8 +163,4 @@ class ConfiguredState(Service):
 def _differing_settings(server: Server) -> dict[str, int]:
     """Return the replicated settings of a redis.conf for which the cluster has other values."""
     wanted, stored = server.config.redis.replicated, server.machine.settings()
-    return {
-        name: value
-        for name, value in wanted.items()
-        if has_setting(name, server.compat) and stored[name] != value
-    }
+    return {name: value for name, value in wanted.items() if stored[name] != value}

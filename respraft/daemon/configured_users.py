@@ -135,7 +135,7 @@ class ConfiguredUsers:
 
     def _users(self) -> dict[bytes, bytes] | None:
         """Return the users of the file in their stored form, if it has some."""
-        users, compat = self._config.redis.users, self._server.compat.for_acl_file()
+        users, compat = self._config.redis.users, self._server.compat
         if users is None:
             return None
         return {

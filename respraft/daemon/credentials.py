@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from respraft.config import ConfigError
 from respraft.config.outside import OutsidePath
-from respraft.config.secrets import read_password
+from respraft.config.secrets import read_secret
 from respraft.node.node import ConsensusNode
 from respraft.presence import is_file
 from respraft.runtime.jobs import Jobs
@@ -76,21 +76,21 @@ class Credentials(Service):
         if not name:
             return
         try:
-            password, raw = await self._outside.call(self._read)
+            password = await self._outside.call(self._read)
         except ConfigError as error:
             _log.error("%s. The old password stays in use", error)
         except OSError as error:
             _log.error("%s: %s cannot be read: %s. The old password stays in use", _KEY, name, error.strerror)
         else:
             client = replace(node.config.client, requirepass=password)
-            node.config = replace(node.config, client=client, raw_password=raw)
-            self._server.accounts.use_password(password, raw)
+            node.config = replace(node.config, client=client)
+            self._server.accounts.use_password(password)
             self._on_password()
             self._differs = False
 
-    def _read(self) -> tuple[str, str]:
-        return read_password(_KEY, Path(self._name))
+    def _read(self) -> str:
+        return read_secret(_KEY, Path(self._name))
 
     def _peek(self) -> str | None:
         """Leave a pipe alone: reading would block, or take its content."""
-        return self._read()[0] if is_file(Path(self._name)) else None
+        return self._read() if is_file(Path(self._name)) else None

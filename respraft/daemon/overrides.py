@@ -96,8 +96,6 @@ class Overrides(Service):
             yield "client.acl_file"
         if self._has_other_users:
             yield "`user`"
-        if server.disabled.is_pending and not server.compat.disables_commands:
-            yield "`rename-command`"
         events = config.client.notify_keyspace_events
         if events and server.machine.settings().get(SETTING, 0) not in (0, to_number(events)):
             yield "client.notify_keyspace_events"

@@ -56,9 +56,6 @@ _OF_THE_PEER: Final[dict[str, str]] = {
 _VAGUE: Final = (Cause.CLOSED, Cause.CERTIFICATE_REFUSED, Cause.REFUSED)
 """These count only if the other node knows no better."""
 
-_CHECKS_NAMES_LEVEL: Final = 8
-"""A node that supports only lower feature levels reports DNS for the name of a stopped member, too."""
-
 
 class LinkFindings:
     """The failures of links that the nodes report, without those that the network causes."""
@@ -128,8 +125,7 @@ def unresolved(nodes: Sequence[NodeView]) -> set[int]:
 
 def without_dns(nodes: Sequence[NodeView]) -> set[int]:
     """Return the nodes whose lookups fail also for hosts that run."""
-    least = _CHECKS_NAMES_LEVEL if unresolved(nodes) else 0
-    return {node.id for node in nodes if DNS in node.host_problems and node.level_max >= least}
+    return {node.id for node in nodes if DNS in node.host_problems}
 
 
 def pair_of(node: int, peer: int) -> Pair:

@@ -140,17 +140,12 @@ class Server(Service):
                 self.machine.settings, lambda: self.config.client.notify_keyspace_events, self.newest_revision
             ),
         )
-        self.subscriptions.remote.knows_hashes = self._hashes_long_channels
         announce = partial(self.subscriptions.announce, self.is_standalone)
         switch_master: SwitchMasterEvents = SwitchMasterEvents(
             loop, services.status, announce, lambda: self.switchover.must_wait
         )
-        self.pubsub = PubSub(services, self.effects, self.subscriptions, lambda: self.compat)
+        self.pubsub = PubSub(services, self.effects, self.subscriptions)
         return switch_master
-
-    def _hashes_long_channels(self, node_id: NodeId) -> bool:
-        peer = self.replica.membership.linked.get(node_id)
-        return peer is not None and at_level(peer.level).hashes_long_channels
 
     def _create_logins(self, standalone: CommandTable) -> None:
         self.disabled = DisabledCommands(
@@ -166,7 +161,6 @@ class Server(Service):
             effects=self.effects,
             users=lambda: self.machine.users,
             requirepass=self.config.client.requirepass,
-            raw_password=self.config.raw_password,
             clients=self.clients,
             audit=Audit(lambda: self.replica.applied_index),
             dismiss=self.clients.dismiss,
@@ -189,8 +183,7 @@ class Server(Service):
             self.effects,
             holders_of=lambda key: self.upstream.ready_keys().holders_of(key),
             newest_revision=self.newest_revision,
-            log_checks_absence=lambda: self.replica.compat.exact_revisions,
-            time_ms=lambda: self.replica.log_time_ms if self.replica.compat.exact_watch else 0,
+            time_ms=lambda: self.replica.log_time_ms,
             leads_and_has_applied=self.replica.leads_and_has_applied,
             withholds_effects=lambda: self.node.driver.withholds_effects,
         )

@@ -19,7 +19,6 @@ import msgspec
 
 from respraft.bootstrap.joining import PASSING
 from respraft.bootstrap.members import Cluster, reply_of
-from respraft.compat import at_level
 from respraft.config import Config, ConfigError, is_wildcard, parse_address
 from respraft.node.node import ConsensusNode
 from respraft.raft.configuration import Configuration
@@ -143,9 +142,9 @@ class Announcer(Service):
                 await reply_of(self._cluster.vacate(move))
         else:
             await asyncio.sleep(RETRY_S / 4)
-        for peer in node.replica.membership.linked.values():
-            if changed.peer and at_level(peer.level).announces_addresses:
-                self._send(peer.node_id, msgspec.json.encode(changed))
+        if changed.peer:
+            for peer in node.replica.membership.linked:
+                self._send(peer, msgspec.json.encode(changed))
         return False
 
     def _blocks_exchange(self) -> bool:

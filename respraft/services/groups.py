@@ -90,7 +90,7 @@ class _Request(msgspec.Struct, array_like=True):
     """Its group."""
     sender_origin: int = NO_ORIGIN
     sender_version: int = 0
-    """Of its card. 0.4.0 sends neither."""
+    """Both are of its card."""
     sender_is_removed: bool = False
     """Then its map gets no news, and may have an address that is in other use by now."""
 
@@ -306,10 +306,9 @@ class Groups(Service, EffectReceiver):
         is_member = status.node_id in [member.id for member in status.members]
         if not is_member or not self.speaks_for_group():
             return None
-        present, branch = self.shard_map(), self._branch()
-        is_known = branch and self._node.replica.compat.names_branches
-        stored = present.cards[present.group].branch
-        return replace(card_of(status, present.group), branch=branch if is_known else stored)
+        present = self.shard_map()
+        branch = self._branch() or present.cards[present.group].branch
+        return replace(card_of(status, present.group), branch=branch)
 
     def is_leader(self) -> bool:
         return self._node.replica.leading.active
@@ -588,8 +587,8 @@ class Groups(Service, EffectReceiver):
             if 0 < request.sender <= GROUPS_MAX:
                 self._refused_s[request.sender] = self.now_s()
             standing = self.standing()
-            # A node that has not caught up may have missed the repair. 0.4.0 does not know the code.
-            is_certain = standing.awaits_repair and self.ownership.is_confirmed and request.sender_origin
+            # A node that has not caught up may have missed the repair.
+            is_certain = standing.awaits_repair and self.ownership.is_confirmed
             raise ReplyError(AWAITS_REPAIR if is_certain else NO_ANSWER, standing.value)
 
     def _check_sender(self, request: _Request) -> None:

@@ -14,7 +14,6 @@ from typing import Final, TypeAlias
 
 import msgspec
 
-from respraft.compat import VERSION_OF_LEVEL
 from respraft.peer.interface import PeerStatus
 from respraft.raft.message import COUNT_MAX, Index, NodeId
 from respraft.runtime.bus import Send
@@ -44,7 +43,7 @@ class Report(msgspec.Struct, frozen=True):
     write_ms: float = 0.0
     """Average time for the writes of its clients in the last second. 0: there were none."""
     sent_ms: int | None = None
-    """By the monotonic clock of the sender. Releases up to 0.7.0 do not tell, and do not echo."""
+    """By the monotonic clock of the sender. None in a report that is passed on."""
     echo_ms: int | None = None
     """The last `sent_ms` of the receiver, plus the time since it has arrived."""
 
@@ -125,8 +124,8 @@ class Reports(Service):
                 report = Report(NodeView(member.id, member.client, state=state, clock_ms=own.node.clock_ms))
             clock_ms = report.node.clock_ms - own.node.clock_ms
             node = report.node.amended(address=member.client, voter=member.voter, clock_ms=clock_ms)
-            if peer is not None and peer.level and not node.level_max:  # It runs an older release.
-                node = node.amended(level_max=peer.level, version=VERSION_OF_LEVEL.get(peer.level, ""))
+            if peer is not None and peer.level and not node.level_max:  # Only its handshake has told it.
+                node = node.amended(level_max=peer.level)
             found.append(msgspec.structs.replace(report, node=node))
         return found
 

@@ -51,12 +51,7 @@ async def tell(tool: Tool, groups: Sequence[Group]) -> str:
     failure = ""
     for group, other in outdated(groups):
         try:
-            await tool.send(
-                group.server,
-                "MEET",
-                other.map,
-                outcome="Upgrade it if it runs 0.4.0, and repeat this command",
-            )
+            await tool.send(group.server, "MEET", other.map, outcome="Repeat this command")
         except Failed as error:  # One direction suffices: a group that is reached learns the sender's card.
             failure = str(error)
     return failure

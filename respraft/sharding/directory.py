@@ -293,7 +293,7 @@ class Directory:
             if self._doubts() and (may_take(present, known) or lacks_repair(Versions.of(present), known)):
                 other.ask_s = node.now_s() + RETRY_S  # The end of that move or repair decides.
             else:
-                self._answered(group, [n for n in known.cards if known.group and n not in known.removed])
+                self._answered(group, [n for n in known.cards if n not in known.removed])
             if self.group in known.removed and self.group not in present.groups():
                 other.ask_s = math.inf  # It has nothing more to tell.
                 return

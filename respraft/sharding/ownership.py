@@ -147,8 +147,6 @@ def is_set_back(group: int, own: Versions, theirs: Versions) -> bool:
     """Tell whether the other group knows of a move that the group has made and forgotten."""
     # A repair raises all epochs and versions, in one group after the other.
     is_same_life = group in theirs.cards and _life(theirs.cards[group]) == _life(own.cards[group])
-    if not (own.ranges and theirs.ranges):  # 0.4.0 shows no owners. But each move raises the version.
-        return is_same_life and theirs.cards[group] > own.cards[group]
     for old, new in _newer_owners(own.ranges, theirs.ranges):
         if old.group == group != new.group:
             return True
@@ -169,13 +167,13 @@ def may_take(present: ShardMap, theirs: Versions) -> bool:
 
 
 def is_trusted(known: Card | None, origin: int, version: int) -> bool:
-    """Tell whether a group may change this one. Its own card has this origin and version; 0.4.0 tells none.
+    """Tell whether a group may change this one. Its own card has this origin and version.
 
     A group of which no card is `known` has to introduce itself first.
     """
     if known is None:
         return False
-    if origin not in (known.origin, NO_ORIGIN):
+    if origin != known.origin:
         return version > known.version
     return not known.is_removed or _life(version) > _life(known.version)
 

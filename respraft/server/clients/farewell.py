@@ -16,7 +16,6 @@ import contextlib
 from collections.abc import Callable, Sequence
 from typing import Any, Final, Protocol
 
-from respraft.compat import at_level
 from respraft.node.node import ConsensusNode
 from respraft.raft.message import NodeId
 from respraft.replica.membership.conf_change import RemoveMember
@@ -76,7 +75,7 @@ class Farewell(Service):
     async def prepare(self, node_id: NodeId) -> None:
         """Let a member close its clients, unless it is down, or its removal will be refused."""
         leader = self._node.replica.leader
-        if not (self._takes_part(leader) and self._takes_part(node_id)):
+        if not (self._is_reachable(leader) and self._is_reachable(node_id)):
             return
         ended = self._awaited.setdefault(node_id, asyncio.Event())
         self._tell(leader, CHECK, node_id)
@@ -106,11 +105,8 @@ class Farewell(Service):
         if node_id in self._awaited:
             self._awaited.pop(node_id).set()
 
-    def _takes_part(self, node_id: NodeId) -> bool:
-        peer = self._node.replica.membership.linked.get(node_id)
-        return node_id == self._node.node_id or (
-            peer is not None and at_level(peer.level).closes_before_removal
-        )
+    def _is_reachable(self, node_id: NodeId) -> bool:
+        return node_id == self._node.node_id or node_id in self._node.replica.membership.linked
 
     async def _leave(self, asker: NodeId) -> None:
         ports = self._ports()

@@ -293,7 +293,7 @@ def successor(node_id: NodeId, voters: Collection[NodeId], failed: int) -> NodeI
 
 class ConsistencyCheck(Service):
     name = "consistency check"
-    topic = b"D"  # Older releases send digests of whole states, with "d".
+    topic = b"D"
     cause = "The cause is the memory or the disk of its host, or a defect of respraft"
     manual = MANUAL
 

@@ -7,11 +7,9 @@ import pytest
 import redis
 
 from tests.integration.belonging.grown import PASSWORD, Grown
-from tests.integration.cluster import REPOSITORY
 from tests.integration.commands import address, done, in_process, refused, respraft
 from tests.integration.eventually import eventually
 from tests.integration.proxy.harness import ProxyProcess, addresses_of
-from tests.integration.releases import COMMITS, code_of
 
 
 def assert_rejoins(cluster):
@@ -51,14 +49,6 @@ def test_with_a_secret_nodes_join_and_rejoin_while_the_user_default_is_off(tmp_p
         cluster.launch(1)
         assert_rejoins(cluster)
         assert cluster.ask(2, "ACL", "LOG") == []
-
-
-def test_it_rejoins_nodes_of_0_6_0(tmp_path):
-    with Grown(tmp_path, code=code_of(COMMITS["0.6.0"], tmp_path)) as cluster:
-        cluster.grow().lose_disk(1)
-        cluster.nodes[1].code = REPOSITORY
-        cluster.launch(1)
-        assert_rejoins(cluster)
 
 
 def test_with_a_write_it_keeps_its_data_and_serves_nobody_until_it_is_repaired(tmp_path):

@@ -7,13 +7,11 @@ import redis
 
 from tests.integration.belonging.grown import Grown
 from tests.integration.belonging.test_removed import counting
-from tests.integration.cluster import REPOSITORY
 from tests.integration.commands import address, done, respraft
 from tests.integration.eventually import eventually
 from tests.integration.forked import INIT_WAIT
 from tests.integration.ports import LOOPBACK
 from tests.integration.proxy.harness import ProxyProcess, addresses_of
-from tests.integration.releases import COMMITS, code_of
 
 
 def roles(cluster, asked=1):
@@ -140,34 +138,6 @@ def test_clients_notice_nothing_of_demotions_and_promotions(make_cluster):
             assert cluster.status(leader)["leader_id"] not in demoted
             for each in demoted:
                 assert operator.execute_command("RAFT.NODE", "PROMOTE", each) == b"OK"
-
-
-def test_beside_nodes_of_0_7_0(tmp_path):
-    with Grown(tmp_path, code=code_of(COMMITS["0.7.0"], tmp_path)) as cluster:
-        cluster.nodes[3].code = REPOSITORY
-        cluster.configure(3, cluster={"learner": True, "join": [address(cluster, 1)]})
-        first, third = address(cluster.grow(), 1), address(cluster, 3)
-        cluster.lose_disk(3)
-        cluster.configure(3, cluster={"join": [first]})
-        cluster.start(3)
-        eventually(lambda: roles(cluster) == {1: True, 2: True, 4: False})
-        assert "Upgrade it" in failure("member", "demote", first, 2)
-        assert "runs a release that cannot demote" in failure("member", "demote", third, 2)
-        done("member", "promote", third, 4)
-        done("member", "transfer", third, 4)
-        done("member", "demote", third, 2)
-        assert cluster.ask(2, "INCR", "n") == 1
-        cluster.lose_disk(2)
-        cluster.launch(2)
-        eventually(lambda: roles(cluster) == {1: True, 4: True, 5: False})
-        cluster.wait_listening(2)
-        eventually(lambda: cluster.status(2)["feature_level"] == 7)
-        assert cluster.ask(2, "GET", "n") == b"1"
-        cluster.stop(2)  # Until then, that release waits for its vote, and says that it is not ready.
-        cluster.start(2)
-        done("member", "demote", third, 4)
-        assert cluster.status(3)["leader_id"] == 1 and cluster.ask(3, "INCR", "n") == 2
-        assert cluster.status(3)["feature_level"] == 7
 
 
 def with_emptied_founders(cluster):

@@ -438,6 +438,7 @@ class Process:
             b"origin": b"%x" % self.disk.origin,
             b"life": b"%x" % self.identity.nonce,
             b"lone_founder": founded_alone(self),
+            b"members_committed": True,
         }
         if self.guard.seeks is not None and founded_alone(self):
             fields[b"seeks"] = [b"%x" % origin for origin in self.guard.seeks]

@@ -12,7 +12,8 @@ def row(node_id, peer, *, voter=True):
 
 def status(members):
     cluster = {b"node_id": 1, b"cluster_id": b"test", b"state": b"up", b"leader_id": 1, b"next_node_id": 5}
-    return flat({**cluster, b"members": members})
+    belonging = {b"origin": b"0", b"life": b"0", b"lone_founder": 0, b"members_committed": 1}
+    return flat({**cluster, **belonging, b"members": members})
 
 
 def flat(fields):

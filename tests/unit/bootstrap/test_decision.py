@@ -36,9 +36,8 @@ def serve(disk, *answers, **settings):
     return decide(Program.SERVER, disk, Settings(**settings), Heard(answers))
 
 
-@pytest.mark.parametrize("origin", [77, 0], ids=["present", "0.6.0"])
-def test_a_founder_yields_to_a_cluster_without_a_leader_however_that_spells_its_address(origin):
-    yielded = serve(FOUNDER, replace(CLAIM, origin=origin)).yields
+def test_a_founder_yields_to_a_cluster_without_a_leader_however_that_spells_its_address():
+    yielded = serve(FOUNDER, CLAIM).yields
     assert (yielded.listed_as, yielded.peer, yielded.contacts) == (3, "name-of-a:2", ["b:1", "c:1"])
 
 

@@ -132,7 +132,7 @@ def test_a_known_cause_is_blamed_neither_on_the_network_nor_on_lost_nodes(cause:
     views = [[*majority, alone], [*majority, silent[2]], [*silent[:2], alone], leaderless]
     for view, works in zip(views, (True, True, False, False), strict=True):
         outage = ("dns",) if cause is Cause.DNS else ()
-        nodes = [replace(each, host_problems=outage, level_max=8) if each.answers else each for each in view]
+        nodes = [replace(each, host_problems=outage) if each.answers else each for each in view]
         verdict = judge(nodes)
         assert verdict.works == works
         assert next(iter(LinkFindings(nodes))) in verdict.found
@@ -369,9 +369,8 @@ def test_the_name_of_an_absent_member_is_part_of_its_finding(failure: LinkFailur
     nodes = [replace(NODES[0], link_failures=(failure,)), NODES[1], replace(NODES[2], state=SILENT)]
     assert kinds_of(nodes) == ["node_silent"]
     assert "Its name does not resolve" in judge(nodes).findings[0]
-    for level_max, kinds in ((7, ["node_silent"]), (8, ["dns_failing", "node_silent"])):
-        nodes[1] = replace(NODES[1], host_problems=("dns",), level_max=level_max)
-        assert kinds_of(nodes) == kinds
+    nodes[1] = replace(NODES[1], host_problems=("dns",))
+    assert kinds_of(nodes) == ["dns_failing", "node_silent"]
 
 
 def test_members_without_an_address_are_to_be_started_and_not_given_up() -> None:

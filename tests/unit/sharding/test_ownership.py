@@ -123,13 +123,6 @@ def test_a_repair_that_has_reached_only_the_witness_is_no_proof():
     assert judged(MAP, replace(with_card(MAP, 1, version=VERSIONS_A_LIFE), ranges=ranges, group=2)) is None
 
 
-def test_a_group_of_0_4_0_proves_it_by_the_version_of_the_card():
-    def by(version):
-        return verdict(CARDS[1], Versions.of(MAP), Versions({1: version, 2: 0}, 0, {1: 1, 2: 2}))
-
-    assert (by(0), by(1).origin, by(VERSIONS_A_LIFE)) == (None, NO_ORIGIN, None)
-
-
 @pytest.mark.parametrize(
     ("theirs", "level", "expected"),
     [
@@ -183,10 +176,10 @@ def test_a_restarted_node_waits_for_all_groups(*, known, named, now_s, serves, a
 def test_only_a_member_or_its_successor_is_trusted():
     card = replace(CARDS[2], version=5)
     removed = replace(card, is_removed=True)
-    assert is_trusted(card, 2, 1) and is_trusted(card, NO_ORIGIN, 0)
+    assert is_trusted(card, 2, 1)
     assert is_trusted(card, 7, VERSIONS_A_LIFE) and is_trusted(removed, 7, VERSIONS_A_LIFE)
     assert not (is_trusted(card, 7, 4) or is_trusted(None, 2, 5))
-    assert not (is_trusted(removed, 2, 9) or is_trusted(removed, NO_ORIGIN, 0))
+    assert not (is_trusted(removed, 2, 9) or is_trusted(card, NO_ORIGIN, 0))
 
 
 @pytest.mark.parametrize("needs_map", [False, True])
