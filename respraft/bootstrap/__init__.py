@@ -4,10 +4,11 @@
     the settings ──────── own.py ──────┼──> decision.py ──> run, found, join, wait or refuse
     other nodes ───────── inquiry.py ──┘
 
-`decide` is the only place with rules, and has no I/O. `facts.py` has its input. These carry it out:
+`decision.py` is the only place with rules, and has no I/O. `facts.py` has its input. These carry it out:
 
     guard.py            a server founds a cluster, looks for others while it runs, and yields
-    succession.py       a server that starts asks whether one of its members was recovered
+    former_peers.py     an empty node, also of the library, waits until they would have dialled it
+    succession.py       an old site does not serve beside its successor, which `successor_search.py` finds
     arrival.py          a server joins by itself, as with `cluster.join`; `joining.py` has the steps
     running_cluster.py  `restore` and `recover` ask whether the old cluster runs
     members.py          RAFT.CLUSTER and RAFT.NODE; `roles.py` judges promotions and demotions

@@ -36,12 +36,13 @@ others may be pods that check their logs, or are cut off. `restore` and `recover
 """
 
 import enum
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 from typing import Final
 
 import msgspec
 
 from respraft.bootstrap.facts import Answer, Disk, Heard, Lack, Program, Run, Settings, Successor
+from respraft.peer.interface import Caller
 from respraft.raft.configuration import Member, Recovery
 from respraft.raft.message import NOBODY, NodeId
 from respraft.shell import shell_words
@@ -395,6 +396,18 @@ def _join(disk: Disk, settings: Settings, heard: Heard) -> Decision:
         )
     is_hung = any(each.lack is Lack.HUNG for each in heard.silences)
     return Decision(Act.FOUND if settings.can_form and not is_hung else Act.WAIT, text)
+
+
+def is_sought(cluster_id: str, node_id: NodeId, listed: Container[NodeId], callers: Iterable[Caller]) -> bool:
+    """Tell whether a running cluster has this empty node as a member. Then it forms none.
+
+    A caller that `cluster.members` lists does not count: it may just have formed the cluster that this node
+    waits for.
+    """
+    return any(
+        (each.cluster_id, each.sought) == (cluster_id, node_id) and each.node_id not in listed
+        for each in callers
+    )
 
 
 def takes_members(answer: Answer) -> bool:

@@ -22,6 +22,7 @@ import msgspec
 from respraft.bootstrap.client_port import NoAnswer
 from respraft.bootstrap.decision import ASKING, YOUNG, Act, Decision, decide
 from respraft.bootstrap.facts import Answer, Contact, Heard, Program, Silence
+from respraft.bootstrap.former_peers import FormerPeers
 from respraft.bootstrap.inquiry import Inquiry, usual_client
 from respraft.bootstrap.joining import client_addresses, found
 from respraft.bootstrap.own import disk_of, founded_alone, settings_of
@@ -79,7 +80,7 @@ class ClusterGuard(Service):
         self._unasked = ""  # Why it cannot ask a node at `cluster.join`, although it serves alone.
         self._alarm_s = math.inf
         self._is_founding = self._waits = False
-        self._listens_s = math.inf  # Since when.
+        self._former_peers = FormerPeers(node)
         self._has_writes = True
         self._unwritten_index = 0  # The log has no write up to here.
         self._refusing: set[NodeId] = set()  # At the last look.
@@ -99,7 +100,7 @@ class ClusterGuard(Service):
             if decision.act is Act.REFUSE:
                 raise StartRefused(decision.reason)
             self._yielded, self._answers = decision.yields, list(heard.answers)
-            self._has_writes = not (node.config.cluster.join and founded_alone(node))
+            self._has_writes = not (node.config.cluster.join and self.is_lone_founder())
             self._notice_writes()
         if self._yielded is not None:
             node.replica.stop_serving(self._yielded.reason)
@@ -142,8 +143,7 @@ class ClusterGuard(Service):
 
     def awaits_dials(self) -> bool:
         """Tell whether former peers may not have dialled this process yet."""
-        listened_s = asyncio.get_running_loop().time() - self._listens_s
-        return self._waits and listened_s < settings_of(self._node).dial_s
+        return self._waits and self._former_peers.left_s > 0
 
     def founded_by_command(self) -> None:
         """After RAFT.CLUSTER INIT, let clients wait while a node that has dialled may be a former peer."""
@@ -194,7 +194,7 @@ class ClusterGuard(Service):
         """Look for other clusters until this node yields. Raises StartRefused beside a twin."""
         self._node.callers.when_new = self._news.set
         self._node.when_refused = lambda peer: None if peer in self._refusing else self._news.set()
-        self._listens_s = min(self._listens_s, asyncio.get_running_loop().time())
+        self._former_peers.begin()
         while self._yielded is None:
             self._news.clear()
             membership = self._node.replica.membership
@@ -213,7 +213,7 @@ class ClusterGuard(Service):
     def _pause_s(self) -> float:
         if not self._own_doubt:
             return LOOK_S
-        left_s = self._listens_s + settings_of(self._node).dial_s - asyncio.get_running_loop().time()
+        left_s = self._former_peers.left_s
         return min(SEEK_S, left_s) if left_s > -PAUSE_S else SEEK_S
 
     async def _look(self) -> Decision:
@@ -257,7 +257,7 @@ class ClusterGuard(Service):
         self.seeks = decision.seeks
         self._own_doubt = decision.reason if decision.is_young or decision.seeks is not None else ""
         self._join_doubts()
-        if not decision.is_young and (self._is_founding or self._listens_s == math.inf):
+        if not decision.is_young and (self._is_founding or self._former_peers.listened_s < 0):
             self._is_founding = False
             with contextlib.suppress(OSError):  # At worst, the next start waits too.
                 (self._node.config.node.data_dir / File.FOUNDING).unlink()
@@ -288,7 +288,7 @@ class ClusterGuard(Service):
         objectors = [each.peer for each in links if OF_OTHER_CLUSTER in each.refusal]
         linked = {each.peer for each in links if each.connected}
         answers = [each for each in self._answers if each.contact.member not in linked]
-        listened_s = asyncio.get_running_loop().time() - self._listens_s
+        listened_s = self._former_peers.listened_s
         return Heard(answers, self._silences, self._node.callers.present(), objectors, listened_s=listened_s)
 
     def _decide(self, heard: Heard) -> Decision:

@@ -7,6 +7,7 @@ from respraft.bootstrap.facts import Disk, Settings, is_lone_founder
 from respraft.config import is_wildcard
 from respraft.node.node import ConsensusNode
 from respraft.presence import exists
+from respraft.raft.configuration import Member
 from respraft.resp.errors import ReplyError
 from respraft.storage.files import File
 
@@ -65,6 +66,12 @@ def is_listed(node: ConsensusNode[Any]) -> bool:
     """Return whether the committed list of members contains this node, as a voter or as a learner."""
     configuration = node.replica.status().applied_configuration
     return configuration is not None and configuration.member(node.node_id) is not None
+
+
+def other_members(node: ConsensusNode[Any]) -> list[Member]:
+    """Return the members of the newest configuration, without this node."""
+    newest = node.replica.membership.newest
+    return [each for each in (newest.members if newest else ()) if each.id != node.node_id]
 
 
 def own_addresses(node: ConsensusNode[Any]) -> tuple[str, str]:

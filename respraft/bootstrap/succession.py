@@ -5,9 +5,9 @@ time in which a quorum of processes has been running without a break. This modul
 
 * A process begins with its own age. It takes the age of a quorum that it is linked with, so a run outlasts a
   rolling restart. No age is stored, and a wall clock has no part in it. After a suspension, it begins anew.
-* A node at a member's address that refuses this one is asked whether it is a successor, and since when. Its
-  wall clock may have jumped, so the age is kept between two exact bounds: its process began after the
-  recovery, and the last word of that member came before it.
+* A node at a member's address that refuses this one is asked whether it is a successor, and since when
+  (`successor_search.py`). Its wall clock may have jumped, so the age is kept between two exact bounds: its
+  process began after the recovery, and the last word of that member came before it.
 
 Linked members tell each other both, so that one node that reaches the successor is enough. A node that
 refuses its clients still takes part in Raft. So it learns of a quorum that has kept running, and the operator
@@ -15,7 +15,6 @@ can remove the recovered member. Then it serves again.
 """
 
 import asyncio
-import contextlib
 import logging
 import math
 import time
@@ -25,18 +24,16 @@ from typing import Annotated, Any, Final
 import msgspec
 from msgspec.structs import replace
 
-from respraft.bootstrap.client_port import NoAnswer
-from respraft.bootstrap.decision import ASKING, ASKING_S, Act, decide, successor_in
-from respraft.bootstrap.facts import Contact, Heard, Program, Run, Successor
-from respraft.bootstrap.inquiry import Inquiry
-from respraft.bootstrap.own import disk_of, settings_of
+from respraft.bootstrap.decision import ASKING, Act, decide
+from respraft.bootstrap.facts import Heard, Program, Run, Successor
+from respraft.bootstrap.own import disk_of, other_members, settings_of
+from respraft.bootstrap.successor_search import SuccessorSearch
 from respraft.node.node import ConsensusNode
-from respraft.peer.failure import OF_STRANGERS
-from respraft.raft.configuration import Configuration, Member, Recovery
+from respraft.raft.configuration import Configuration, Recovery
 from respraft.raft.message import NodeId
 from respraft.raft.quorum import Quorum
 from respraft.runtime.bus import decoded
-from respraft.runtime.jobs import Jobs, Tasks
+from respraft.runtime.jobs import Jobs
 from respraft.runtime.services import Service
 from respraft.status.findings import Finding, Kind
 from respraft.status.node_view import FRESH_S, NodeView
@@ -46,9 +43,6 @@ POLL_S: Final = 0.02
 """Between two looks while clients wait."""
 
 LOOK_S: Final = 0.5
-
-ASK_AGAIN_S: Final = 2.0
-"""After an answer that shows no successor. A question without an answer is repeated after `LOOK_S`."""
 
 BREAK_S: Final = 10.0
 """A process that has stood still for so long, as on a suspended machine, begins like a new one."""
@@ -95,8 +89,6 @@ class Succession(Service):
     def __init__(self, node: ConsensusNode[Any], when_decided: Callable[[], None]) -> None:
         self.doubt = ""
         """Why clients must wait. `when_decided` is called whenever this may have changed."""
-        self.due_s = math.inf
-        """On CLOCK_BOOTTIME, which counts a suspension. After it, call `update` before a client is served."""
         self._node = node
         self._when_decided = when_decided
         self._now_s = asyncio.get_running_loop().time
@@ -107,12 +99,11 @@ class Succession(Service):
         self._peers: dict[NodeId, tuple[float, _Told] | None] = {}  # The linked ones: when they told what.
         self._traffic: dict[NodeId, tuple[int, float]] = {}  # Bytes from each peer, and since when.
         self._unlinked_s: dict[NodeId, float] = {}
-        self._asked_s: dict[NodeId, float] = {}  # When each member may be asked again.
-        self._answered: set[NodeId] = set()
+        self._break_s = math.inf  # A later look has had a break. On CLOCK_BOOTTIME, which counts suspensions.
+        self._search = SuccessorSearch(node, self._take_answer)
         self._successor: tuple[float, Successor] | None = None  # With the time of the recovery.
         self._is_noted = False
         self._told: tuple[object, ...] = ()
-        self._tasks = Tasks()
 
     def before_start(self, note: Yielded | None) -> None:
         """Let clients wait, or refuse them because an earlier process has done so."""
@@ -128,7 +119,7 @@ class Succession(Service):
         jobs.run(self.watch)
 
     async def stop(self) -> None:
-        self._tasks.cancel()
+        self._search.cancel()
 
     def in_view(self, view: NodeView) -> NodeView:
         membership = self._node.replica.membership
@@ -146,22 +137,15 @@ class Succession(Service):
 
     async def watch(self) -> None:
         """Ask the members that refuse this node, and follow the decision."""
-        self.due_s = time.clock_gettime(time.CLOCK_BOOTTIME) + BREAK_S
+        self._break_s = time.clock_gettime(time.CLOCK_BOOTTIME) + BREAK_S
         while True:
             self._notice_break()  # First, because bytes that have waited are no recent word.
             links = self._node.network.status()
             for peer, link in links.items():
                 if link.bytes_received != self._traffic.get(peer, (0,))[0]:
                     self._traffic[peer] = link.bytes_received, self._now_s()
-            for member in self._others():
-                is_stranger = member.id in links and links[member.id].cause in OF_STRANGERS
-                if (
-                    is_stranger
-                    and self._successor is None
-                    and self._now_s() >= self._asked_s.get(member.id, -math.inf)
-                ):
-                    self._asked_s[member.id] = math.inf
-                    self._tasks.spawn(self._ask(member))
+            if self._successor is None:
+                self._search.ask(links)
             self.update()
             await asyncio.sleep(POLL_S if self.doubt else LOOK_S)
             self._waited_s += POLL_S  # A pause of this process does not count.
@@ -236,23 +220,11 @@ class Succession(Service):
             since_s[self._node.node_id] = -math.inf if self._is_new and with_askers else self._since_s
         return quorum_since(self._node.replica.membership.newest, since_s)
 
-    # -- The nodes at their addresses ------------------------------------------------------------------
+    # -- The successor ---------------------------------------------------------------------------------
 
-    def _others(self) -> list[Member]:
-        newest = self._node.replica.membership.newest
-        return [each for each in (newest.members if newest else ()) if each.id != self._node.node_id]
-
-    async def _ask(self, member: Member) -> None:
-        pause_s = LOOK_S
-        try:
-            with contextlib.suppress(NoAnswer):
-                found = await Inquiry.of(self._node).recoveries(Contact(member.client, member.peer), ASKING_S)
-                self._answered.add(member.id)
-                pause_s = ASK_AGAIN_S
-                self._learn(successor_in(disk_of(self._node), member, found))
-                self.update()
-        finally:
-            self._asked_s[member.id] = self._now_s() + pause_s
+    def _take_answer(self, successor: Successor | None) -> None:
+        self._learn(successor)
+        self.update()
 
     def _learn(self, successor: Successor | None) -> None:
         """The first word counts. Each further one that is passed on would add the delay of a link."""
@@ -271,17 +243,23 @@ class Succession(Service):
 
     def _notice_break(self) -> None:
         """Ask again as at a start. A recovery that was known before has not waited for this break."""
-        now_s, due_s = time.clock_gettime(time.CLOCK_BOOTTIME), self.due_s
-        if due_s < math.inf:
-            self.due_s = now_s + BREAK_S
-        if now_s > due_s and self._successor is None:
+        now_s, break_s = time.clock_gettime(time.CLOCK_BOOTTIME), self._break_s
+        if break_s < math.inf:
+            self._break_s = now_s + BREAK_S
+        if now_s > break_s and self._successor is None:
             self._since_s = self._quorum_since_s = self._now_s()
-            self._is_asking, self._waited_s, self._answered, self._asked_s = True, 0.0, set(), {}
+            self._is_asking, self._waited_s = True, 0.0
+            self._search.forget()
             linked = list(self._peers)
             for peer in linked:
                 self.link_down(peer)
             for peer in linked:
                 self.link_up(peer)
+
+    def update_after_break(self) -> None:
+        """Call this before a client is served. After a break, its command may come before the next look."""
+        if time.clock_gettime(time.CLOCK_BOOTTIME) > self._break_s:
+            self.update()
 
     def update(self) -> None:
         """Follow the decision."""
@@ -290,7 +268,8 @@ class Succession(Service):
         if (since_s := self._quorum_since(with_askers=True)) is not None:
             self._since_s, self._is_new = min(self._since_s, since_s), False
             self._quorum_since_s = self._quorum_since(with_askers=True) or 0.0
-        away = {each.id for each in self._others()} - self._peers.keys()
+        others = {each.id for each in other_members(node)}
+        away = others - self._peers.keys()
         if self._successor is not None and self._successor[1].member not in away:
             self._successor = None  # That member was removed, or is back with its old data.
         run = Run(
@@ -302,12 +281,12 @@ class Succession(Service):
         if self._is_asking:
             links = node.network.status() if self._waited_s else {}
             stopped = {peer for peer, link in links.items() if link.port_closed}
-            unheard = {each.id for each in self._others()} - heard.keys() - self._answered - stopped
+            unheard = others - heard.keys() - self._search.answered - stopped
             run = replace(
                 run,
                 waited_s=self._waited_s,
                 unheard=len(unheard),
-                strangers=len(unheard & self._asked_s.keys()),
+                strangers=len(unheard & self._search.asked),
                 meets_quorum=self._quorum_since(with_askers=False) is not None
                 or any(told.quorum_s is not None for _, told in heard.values()),
             )

@@ -2,7 +2,6 @@
 
 import asyncio
 from collections.abc import Iterable
-from time import CLOCK_BOOTTIME, clock_gettime
 from typing import Final
 
 from respraft.bootstrap.guard import ClusterGuard
@@ -48,6 +47,7 @@ class Gateway(Upstream):
         self._accounts = server.accounts
         self._clients = clients
         self._guard = guard
+        self._update_after_break = guard.succession.update_after_break
         self._groups = groups
         self._ownership = groups.ownership
         self._knows_removal = False
@@ -82,8 +82,7 @@ class Gateway(Upstream):
         return self._replica.congested
 
     def submit(self, commands: Bundle, /) -> Refusal | None:
-        if clock_gettime(CLOCK_BOOTTIME) > self._guard.succession.due_s:
-            self._guard.succession.update()
+        self._update_after_break()
         if self._guard.doubt and self._guard.is_in_doubt():
             self._parked.add(commands, self._server.config.client.park_ms / 1000)
             return None

@@ -1,31 +1,27 @@
 """Two sites on one host: a relay in front of each port delays what comes from a process of the other site."""
 
 import asyncio
-import threading
+import time
 from contextlib import suppress
 from pathlib import Path
 
+from tests.integration.server_thread import ServerThread
 
-class Sites:
+
+class Sites(ServerThread):
     def __init__(self, round_trip_s):
+        super().__init__("sites")
         self.processes = {}
         """The site of each process. Any other one is beside the node that it calls."""
         self.is_cut = False
         """Bytes between the sites get lost, and their connections stay silent for good."""
         self._delay_s = round_trip_s / 2
-        self._loop = asyncio.new_event_loop()
-        self._thread = threading.Thread(target=self._loop.run_forever)
-        self._servers = []
 
     def __enter__(self):
-        self._thread.start()
         return self
 
     def __exit__(self, *_):
-        self._run(self._close())
-        self._loop.call_soon_threadsafe(self._loop.stop)
-        self._thread.join()
-        self._loop.close()
+        self.close()
 
     def relay(self, site, public, own, port):
         """Pass connections to a port of the host `public` on to the same port of the host `own`."""
@@ -48,24 +44,7 @@ class Sites:
                         to_node.close()
             writer.close()
 
-        self._servers.append(self._run(asyncio.start_server(serve, public, port)))
-
-    def _run(self, work):
-        return asyncio.run_coroutine_threadsafe(work, self._loop).result()
-
-    async def _close(self):
-        # asyncio leaks a connection that is accepted but has not reached `serve` when its server closes.
-        for listener in [each for server in self._servers for each in server.sockets]:
-            self._loop.remove_reader(listener.fileno())
-        for _ in range(5):
-            await asyncio.sleep(0)
-        for server in self._servers:
-            server.close()
-        tasks = asyncio.all_tasks() - {asyncio.current_task()}
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
-        await self._loop.shutdown_default_executor()
+        self.listen(serve, public, port)
 
     async def _pass(self, reader, writer, is_far):
         under_way = asyncio.Queue()
@@ -74,7 +53,7 @@ class Sites:
             is_lost = False
             while True:
                 due_s, data = await under_way.get()
-                await asyncio.sleep(due_s - self._loop.time())
+                await asyncio.sleep(due_s - time.monotonic())
                 is_lost |= is_far and self.is_cut
                 if not data:
                     return is_lost or writer.close()
@@ -87,7 +66,7 @@ class Sites:
                 data = b""
                 with suppress(OSError):
                     data = await reader.read(1 << 16)
-                under_way.put_nowait((self._loop.time() + self._delay_s * is_far, data))
+                under_way.put_nowait((time.monotonic() + self._delay_s * is_far, data))
 
         await asyncio.gather(take(), deliver())
 

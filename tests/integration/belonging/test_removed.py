@@ -1,37 +1,14 @@
 """A removed node closes its clients, so that they look for another one. Its operator can still ask it."""
 
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
-from threading import Event
-
 import pytest
 import redis
 
+from tests.integration.belonging.counting import counting, counting_everywhere
 from tests.integration.belonging.grown import PASSWORD, Grown
 from tests.integration.commands import address, done, in_process
 from tests.integration.eventually import eventually
 from tests.integration.groups import Sharded
 from tests.integration.ports import LOOPBACK
-from tests.integration.proxy.harness import ProxyProcess, addresses_of
-
-
-@contextmanager
-def counting(client, key):
-    """Increment a key before, during and after the block. No increment may fail, or count twice."""
-    replies, ends = [client.incr(key)], Event()
-
-    def count():
-        while not ends.is_set():
-            replies.append(client.incr(key))
-
-    with client, ThreadPoolExecutor(1) as pool:
-        running = pool.submit(count)
-        try:
-            yield
-        finally:
-            ends.set()
-        running.result()
-        assert [*replies, client.incr(key)] == list(range(1, len(replies) + 2))
 
 
 def assert_serves_only_its_operator(cluster, node_id):
@@ -58,20 +35,12 @@ def assert_serves_only_its_operator(cluster, node_id):
 def test_drivers_and_proxies_leave_a_removed_leader_without_an_error(make_cluster):
     cluster = make_cluster().start()
     leader = cluster.leader()
-    seeds = [(LOOPBACK, cluster.nodes[each].client_port) for each in (leader, *cluster.others(leader))]
-    with ProxyProcess(addresses_of(cluster, leader)) as proxy:
-        proxy.wait_usable(3)
-        with (
-            counting(redis.Sentinel(seeds).master_for("mymaster"), "by sentinel"),
-            counting(redis.RedisCluster(*seeds[0]), "by cluster"),
-            counting(proxy.client(), "by proxy"),
-            proxy.client() as proxied,
-        ):
-            blocked = proxied.connection_pool.get_connection()
-            blocked.send_command("BLPOP", "jobs", 0)
-            done("member", "remove", address(cluster, leader), leader)
-            proxied.rpush("jobs", "one")
-            assert blocked.read_response() == [b"jobs", b"one"]
+    with counting_everywhere(cluster, leader) as proxy, proxy.client() as proxied:
+        blocked = proxied.connection_pool.get_connection()
+        blocked.send_command("BLPOP", "jobs", 0)
+        done("member", "remove", address(cluster, leader), leader)
+        proxied.rpush("jobs", "one")
+        assert blocked.read_response() == [b"jobs", b"one"]
 
 
 def test_a_removal_that_needs_a_hung_voter_is_refused_and_closes_nobody(make_cluster):

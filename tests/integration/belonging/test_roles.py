@@ -5,13 +5,11 @@ import re
 import pytest
 import redis
 
+from tests.integration.belonging.counting import counting, counting_everywhere
 from tests.integration.belonging.grown import Grown
-from tests.integration.belonging.test_removed import counting
 from tests.integration.commands import address, done, respraft
 from tests.integration.eventually import eventually
 from tests.integration.forked import INIT_WAIT
-from tests.integration.ports import LOOPBACK
-from tests.integration.proxy.harness import ProxyProcess, addresses_of
 
 
 def roles(cluster, asked=1):
@@ -121,23 +119,18 @@ def test_a_learner_with_a_full_disk_or_that_is_down_is_not_promoted(tmp_path):
 def test_clients_notice_nothing_of_demotions_and_promotions(make_cluster):
     cluster = make_cluster().start()
     leader = cluster.leader()
-    seeds = [(LOOPBACK, cluster.nodes[each].client_port) for each in (leader, *cluster.others(leader))]
-    with ProxyProcess(addresses_of(cluster, leader)) as proxy:
-        proxy.wait_usable(3)
-        with (
-            counting(redis.Sentinel(seeds).master_for("mymaster"), "by sentinel"),
-            counting(redis.RedisCluster(*seeds[0]), "by cluster"),
-            counting(proxy.client(), "by proxy"),
-            counting(cluster.client(leader), "directly"),
-            cluster.client(leader) as operator,
-        ):
-            demoted = []
-            for _ in range(2):
-                demoted.append(cluster.status(leader)["leader_id"])
-                assert operator.execute_command("RAFT.NODE", "DEMOTE", demoted[-1]) == b"OK"
-            assert cluster.status(leader)["leader_id"] not in demoted
-            for each in demoted:
-                assert operator.execute_command("RAFT.NODE", "PROMOTE", each) == b"OK"
+    with (
+        counting_everywhere(cluster, leader),
+        counting(cluster.client(leader), "directly"),
+        cluster.client(leader) as operator,
+    ):
+        demoted = []
+        for _ in range(2):
+            demoted.append(cluster.status(leader)["leader_id"])
+            assert operator.execute_command("RAFT.NODE", "DEMOTE", demoted[-1]) == b"OK"
+        assert cluster.status(leader)["leader_id"] not in demoted
+        for each in demoted:
+            assert operator.execute_command("RAFT.NODE", "PROMOTE", each) == b"OK"
 
 
 def with_emptied_founders(cluster):

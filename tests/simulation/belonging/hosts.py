@@ -186,7 +186,7 @@ class Process:
         self.host.process, self.listens = None, False
         for task in self._tasks:
             task.cancel()
-        self.guard.succession._tasks.cancel()
+        self.guard.succession._search.cancel()
         self.world.old_sites.process_ended(self)
 
     # -- What production's code uses -------------------------------------------------------------------
