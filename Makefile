@@ -43,7 +43,7 @@ TARGET ?= requests
 JOBS ?= $(shell nproc)
 
 .DEFAULT_GOAL := help
-.PHONY: help cluster compile wheel release tools test test-all test-compiled lint format bench sim mutations explore chaos overload attack \
+.PHONY: help cluster compile wheel release tools test test-all test-compiled lint format bench sim mutations explore chaos overload \
 	test-lowest test-wheels endurance costly soak large-data applications differential moving redis-suite systems containers fuzz fuzz-compiled generate docs clean
 
 help:
@@ -140,8 +140,6 @@ moving: $(COMPILED)/.installed $(INSTALLED_TEST) ## Import from busy servers, ex
 
 overload: $(COMPILED)/.installed $(INSTALLED_TEST) ## Flood three nodes with requests and measure what other clients notice. ARGS="--only gets,empty"
 	$(RUN_COMPILED) $(BIN)/python -m tests.overload $(ARGS)
-
-attack: overload
 
 costly: $(COMPILED)/.installed $(INSTALLED_TEST) ## Find commands that take longer than their charge. ARGS="--only zrank"
 	$(RUN_COMPILED) $(BIN)/python -m tests.costly $(ARGS)

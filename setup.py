@@ -231,6 +231,7 @@ MODULES: Final = (
     "respraft/server/commands/multi.py",
     "respraft/server/connections/connection.py",
     "respraft/server/connections/continuity.py",
+    "respraft/server/connections/ending.py",
     "respraft/server/connections/link.py",
     "respraft/server/connections/pending.py",
     "respraft/server/connections/pipeline.py",

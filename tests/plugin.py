@@ -48,6 +48,18 @@ COMPILED: Final = (
 )
 """Tests that CI runs on compiled modules. They get the marker `compiled` unless they have `interpreted`."""
 
+WITH_WATCHDOG: Final = (
+    "tests/integration/test_bad_entries.py",
+    "tests/integration/test_blocked_output.py",
+    "tests/integration/test_during_long_commands.py",
+    "tests/integration/test_failover.py",
+    "tests/integration/test_lifecycle.py",
+    "tests/integration/test_poison.py",
+    "tests/integration/test_stall.py",
+    "tests/integration/test_workers.py",
+)
+"""Tests in which forked nodes start their watchdog. Nodes in new interpreters always do."""
+
 NEW_SEEDS: Final = "new-seeds"
 """The profile of `make differential`: --hypothesis-seed decides the examples."""
 
@@ -106,6 +118,7 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
     else:
         os.environ.pop(forked.INIT_WAIT, None)
     forked.is_allowed = not item.get_closest_marker("fresh")
+    forked.has_watchdog = item.nodeid.startswith(WITH_WATCHDOG)
     if (interpreted := item.get_closest_marker("interpreted")) and version.kind() == "compiled":
         pytest.skip(*interpreted.args)
     names = [name for mark in item.iter_markers("requires_tool") for name in mark.args]

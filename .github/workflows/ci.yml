@@ -21,7 +21,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     container:
-      # .ci/tools names Debian's packages, and tests need its Redis 7.0, and its Python for earlier releases.
+      # .ci/tools names Debian's packages, and tests need its Redis 7.0.
       image: debian:12
       # --init reaps the children of killed nodes. Chaos runs need the capabilities to drop packets.
       options: >-

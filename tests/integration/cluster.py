@@ -172,11 +172,11 @@ class Cluster:
         with node.output.open("ab") as output:
             if node.code == REPOSITORY and not node.wrapper and node.group is None:
                 node.process = forked.start(
-                    words, node.environment, output, output, template=2 * node_id + node.lives % 2
+                    words, node.environment, output, output, template=node_id + node.lives
                 )
                 return
             node.process = subprocess.Popen(
-                [*node.wrapper, *forked.program_for(node.code), *words],
+                [*node.wrapper, *forked.PROGRAM, *words],
                 cwd=node.code,
                 env=forked.environment_for(node.code, node.environment),
                 stdin=subprocess.DEVNULL,

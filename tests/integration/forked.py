@@ -1,8 +1,9 @@
 """Starts `python -m respraft` as a fork of a template: a process that has imported respraft.
 
 The imports and the compilation of the Lua sandbox are most of a start, and the tests make thousands. From
-`main` to its exit, a fork is like any other process. But it has the hash seed of its template, so there are
-several templates.
+`main` to its exit, a fork is like any other process, with two exceptions. It has the hash seed of its
+template, so there are several templates. And it starts a watchdog only in the tests that `tests/plugin.py`
+names, because the watchdog's new interpreter is a third of a node's start.
 
 A new interpreter starts outside of pytest, in tests that are marked `fresh`, and with environment variables
 that take effect before `main`.
@@ -25,8 +26,8 @@ from pathlib import Path
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 PROGRAM = (sys.executable, "-m", "respraft")
-TEMPLATES = 6
-"""Two for each of three nodes, so that a restart changes the hash seed too. Each starts at its first use."""
+TEMPLATES = 3
+"""One for each of three nodes. A restart takes the next one. Each starts at its first use."""
 
 INIT_WAIT = "RESPRAFT_CLUSTER_INIT_WAIT"
 """`tests/plugin.py` turns it off for tests with processes. With "", a node has the default."""
@@ -40,7 +41,8 @@ _POLL_S = 0.005
 _templates = {}
 
 is_allowed = False
-"""`tests/plugin.py` sets it for each test."""
+has_watchdog = True
+"""`tests/plugin.py` sets both for each test."""
 
 
 def start(words, environment, stdout, stderr, *, template=0, code=REPOSITORY):
@@ -54,7 +56,7 @@ def start(words, environment, stdout, stderr, *, template=0, code=REPOSITORY):
     ):
         return Fork(_template(template % TEMPLATES), words, environment, (stdout, stderr))
     return subprocess.Popen(
-        [*program_for(code), *words],
+        [*PROGRAM, *words],
         cwd=code,
         env=environment,
         stdin=subprocess.DEVNULL,
@@ -62,12 +64,6 @@ def start(words, environment, stdout, stderr, *, template=0, code=REPOSITORY):
         stderr=stderr,
         start_new_session=True,
     )
-
-
-def program_for(code):
-    """Return the command that runs a source tree. Earlier releases get EARLIER_PYTHON, if that is set."""
-    python = os.environ.get("EARLIER_PYTHON")
-    return (python, *PROGRAM[1:]) if python and code != REPOSITORY else PROGRAM
 
 
 def environment_for(code, variables):
@@ -90,7 +86,8 @@ class Fork:
 
     def __init__(self, template, words, environment, outputs):
         self.args = [*PROGRAM, *words]
-        self.pid = template.ask({"words": words, "environment": environment}, outputs)
+        request = {"words": words, "environment": environment, "has_watchdog": has_watchdog}
+        self.pid = template.ask(request, outputs)
         self.returncode = None
         self._template = template
         self._reaping = threading.Lock()
@@ -162,7 +159,7 @@ def _template(number):
 
 
 def _fork_on_request(channel):
-    """Serve as a template. Only the forks return, each with its arguments, variables and outputs."""
+    """Serve as a template. Only the forks return, each with its request and outputs."""
     while True:
         message, outputs, _, _ = socket.recv_fds(channel, _MESSAGE_BYTES_MAX, 2)
         if not message:
@@ -172,7 +169,7 @@ def _fork_on_request(channel):
             has_ended, status = os.waitpid(request["reap"], os.WNOHANG)  # It may still have threads.
             reply = os.waitstatus_to_exitcode(status) if has_ended else None
         elif not (reply := os.fork()):
-            return request["words"], request["environment"], outputs
+            return request, outputs
         for output in outputs:
             os.close(output)
         channel.send(json.dumps(reply).encode())
@@ -180,13 +177,37 @@ def _fork_on_request(channel):
 
 def _fill_caches():
     """Do once what each node and its fork server would do for the same result."""
+    from respraft.cli.node import server
     from respraft.engine.catalog.documentation import published
     from respraft.lua import libraries, sources, state
 
     published()
+    server.check_packages()  # It imports the stemmers.
+    server.fingerprint = cache(server.fingerprint)
+    server.fingerprint()
     for switches in product((False, True), repeat=len(sources.Sections._fields)):
         state.compiled_files(sources.Sections(*switches))
         libraries.compiled_files(sources.Sections(*switches))
+
+
+class _NoWatchdog:
+    """Stands in for the process of a watchdog that never has a reason to act."""
+
+    def poll(self):
+        return None
+
+    def kill(self):
+        pass
+
+    def communicate(self):
+        pass
+
+
+def _leave_out_watchdog():
+    from respraft.services import supervision
+
+    assert callable(supervision._start)
+    supervision._start = lambda *_: _NoWatchdog()
 
 
 def _main():
@@ -198,14 +219,16 @@ def _main():
     gc.freeze()  # Otherwise each fork would copy these pages in its first collection.
     gc.enable()
     with socket.socket(fileno=int(sys.argv[1])) as channel:
-        words, environment, outputs = _fork_on_request(channel)
+        request, outputs = _fork_on_request(channel)
     os.setsid()
     for number, output in enumerate(outputs, start=1):
         os.dup2(output, number)
         os.close(output)
     os.environ.clear()
-    os.environ.update(environment)
-    sys.argv, sys.orig_argv = ["respraft", *words], [*PROGRAM, *words]
+    os.environ.update(request["environment"])
+    sys.argv, sys.orig_argv = ["respraft", *request["words"]], [*PROGRAM, *request["words"]]
+    if not request["has_watchdog"]:
+        _leave_out_watchdog()
     return program.main()
 
 
