@@ -56,24 +56,6 @@ FILES: Final = {
 """Patterns, with a description if the overview lists their files. There is no `conf/*`, because users keep
 their own configuration and secrets there."""
 
-MOVED: Final = {
-    "applications": "clients.md",
-    "back-to-redis": "swap.md#go-back-to-redis",
-    "bad-entries": "recovery.md#when-a-log-entry-stops-all-nodes",
-    "change-feed": "locks.md#follow-changes",
-    "configuration": "settings.md",
-    "hosts": "production.md",
-    "long-commands": "limits.md#long-commands",
-    "lost-groups": "sharding.md#lost-groups",
-    "point-in-time": "backup.md",
-    "proxy-setup": "proxy.md#start-the-proxy",
-    "recipes": "clients.md",
-    "retries": "errors.md#retry-with-raftonce",
-    "sizing": "production.md#sizing",
-    "slot-owners": "recovery-reference.md#states-of-a-group",
-}
-"""Pages of earlier releases, and where their topic is in `docs/`."""
-
 _LINK: Final = re.compile(r'(?:\]\(|\bsrc=")([\w.@/-]+)[#)"]')
 _CODE_OR_HEADING: Final = re.compile(r"^ *```[\s\S]*?```|^(#+) (.+)", re.MULTILINE)
 

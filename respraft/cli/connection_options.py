@@ -4,7 +4,6 @@
 """
 
 import argparse
-import os
 from collections.abc import Callable
 from typing import Any, Final
 
@@ -42,15 +41,6 @@ class _HostOrHelp(argparse.Action):
             parser.print_help()
             parser.exit()
         namespace.hosts = [*namespace.hosts, values]
-
-
-class _Password(argparse.Action):
-    def __call__(self, parser: Any, namespace: Any, values: Any, option_string: str | None = None) -> None:
-        # In 0.2.0, the long names are abbreviations of --password-file.
-        if option_string != "-a" and os.path.exists(values) and not os.path.isdir(values):  # noqa: PTH110, PTH112
-            namespace.password_file = file_name(values)
-        else:
-            namespace.password = values
 
 
 def _unambiguous(words: list[str]) -> list[str]:
@@ -109,7 +99,6 @@ def add_tool(commands: Any, name: str, *, summary: str, description: str) -> arg
         "-a",
         "--pass",
         "--password",
-        action=_Password,
         dest="password",
         help="password. It stays in the history of your shell, so prefer --password-file",
     )

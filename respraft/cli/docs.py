@@ -42,7 +42,7 @@ def run(arguments: argparse.Namespace) -> int:
     asked, _, heading = (arguments.name or "").lstrip("`\"'( ").rstrip("`\"').,:; ").partition("#")
     if heading and not asked:
         raise ConfigError(f"name the page before the section, as in 'PAGE#{manual.anchor_of(heading)}'")
-    name, heading = _moved(asked, heading) or (_find(asked) if asked else "", heading)
+    name = _find(asked) if asked else ""
     if arguments.path:
         output = bytes(manual.ROOT / name) + b"\n"
     elif name.endswith(".md"):
@@ -56,15 +56,6 @@ def run(arguments: argparse.Namespace) -> int:
         if sys.stdout:
             sys.stdout.buffer.write(output)
     return 0
-
-
-def _moved(asked: str, heading: str) -> tuple[str, str] | None:
-    """Return the page and the section that have the topic of an earlier release's page."""
-    stem = re.sub(r"[._ ]", "-", PurePosixPath(asked.lower()).name.removesuffix(".md"))
-    if stem not in manual.MOVED:
-        return None
-    page, _, section = f"docs/{manual.MOVED[stem]}".partition("#")
-    return page, heading if manual.anchor_of(heading) in manual.sections(manual.text_of(page)) else section
 
 
 def _find(asked: str) -> str:

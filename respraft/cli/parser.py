@@ -20,13 +20,6 @@ _REPEATED_VALUE: Final = re.compile(
 )
 _CHOICE: Final = re.compile(r"(?<=invalid choice: ).*(?= \(choose from)", re.DOTALL)
 
-_FIRST_OPTIONS: Final = (
-    *("--clients", "--config", "--contact", "--even-if-whole", "--help", "--password-file", "--prefix"),
-    *("--rejoin", "--scratch", "--seconds", "--speed", "--stale", "--until-equal", "--user", "--watch"),
-    "--yes",
-)
-"""The options that 0.2.0 has in subcommands that have got further ones."""
-
 STANDARD_STREAM: Final = "-"
 
 
@@ -45,14 +38,6 @@ class Parser(argparse.ArgumentParser):
         arguments, unknown = super().parse_known_args(others, namespace)
         arguments.directives, arguments.has_redis_flags = directives, others != self._words
         return arguments, unknown
-
-    def _get_option_tuples(self, option_string: str) -> Any:
-        """Return the options that a word abbreviates. An abbreviation of 0.2.0 keeps its meaning."""
-        allowed, self.allow_abbrev = self.allow_abbrev, True
-        found = super()._get_option_tuples(option_string)
-        self.allow_abbrev = allowed
-        older = [each for each in found if each[1] in _FIRST_OPTIONS]
-        return older or super()._get_option_tuples(option_string)
 
     def error(self, message: str) -> NoReturn:
         """Exit with the usage and a message."""

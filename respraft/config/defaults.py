@@ -103,7 +103,7 @@ def completed(given: Mapping[str, Any], host: str, port: int, *, waits: bool) ->
         given: The values that somebody has set, by their keys.
         host: Replaces the host of `client.listen`, unless it is "".
         port: Replaces its port, unless it is 0.
-        waits: The file sets `peer.listen`, as all files for releases up to 0.2.0 do.
+        waits: The file sets `peer.listen`. Such a node founds no cluster by default.
     """
     values: dict[str, Any] = {"node.data_dir": DATA_DIR, **given}
     members: tuple[MemberConfig, ...] = values.get("cluster.members", ())

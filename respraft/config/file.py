@@ -17,9 +17,8 @@ _FILE_BYTES_MAX: Final = MIB
 
 _REMOVED: Final = {
     "cluster": {"group_wait_ms": "a restarted group waits for all others, or for `respraft shard resume`"},
-    "server": {"workers": "a node serves all its clients in one process"},
 }
-"""Keys of earlier releases, by section, and why they have no effect. A node with such a key still starts."""
+"""Keys of the release before, by section, and why they have no effect. A node still starts with them."""
 
 _BARE_VALUE: Final = re.compile(r"""\s*([\w.-]+)\s*=\s*[^\s"'\[{#]""")
 _STRANGE: Final = re.compile("[\0\x1a\u00a0\u200b\u2018\u2019\u201c\u201d\u201e\ufeff]")
@@ -105,7 +104,7 @@ def ignoring(section: str, key: str) -> str:
 
 
 def _take_removed(document: dict[str, Any]) -> list[str]:
-    """Take the keys of earlier releases out of a document. Return a warning for each."""
+    """Take the keys of `_REMOVED` out of a document. Return a warning for each."""
     warnings = []
     for name, reasons in _REMOVED.items():
         table = document.get(name)
@@ -113,6 +112,4 @@ def _take_removed(document: dict[str, Any]) -> list[str]:
             for key in [key for key in reasons if key in table]:
                 del table[key]
                 warnings.append(ignoring(name, key))
-            if not table:
-                del document[name]
     return warnings

@@ -16,7 +16,6 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final
 
-from respraft.compat import at_level
 from respraft.config.buckets import bucket_and_key
 from respraft.config.values import (
     AUTOMATIC,
@@ -979,12 +978,6 @@ class Config:
             raise ConfigError(
                 "a node cannot load `user` lines or an aclfile if it is sharded, or waits for RAFT.CLUSTER. "
                 "Remove them, start with --requirepass and --client-acl-file FILE, and send ACL LOAD once"
-            )
-        held = self.cluster.feature_level_max
-        if self.redis.disabled and held and not at_level(held).disables_commands:
-            raise ConfigError(
-                f"cluster.feature_level_max is {held}, and at that level rename-command cannot hold for "
-                "scripts. Remove one of the two"
             )
         proved = self.cluster.secret or self.peer.tls == REQUIRED
         if is_exposed(self.peer.listen) and not (proved or self.peer.trust_network):

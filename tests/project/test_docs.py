@@ -18,8 +18,6 @@ PROJECT: Final = Path(__file__).parents[2]
 DOCUMENTS: Final = [
     path for place in ("", "docs", "benchmarks") for path in sorted((PROJECT / place).glob("*.md"))
 ]
-MOVED: Final = {PROJECT / f"docs/{name}.md" for name in (*manual.MOVED, "operating")}
-"""Pages of earlier releases. Those that a message has cited still exist, and point to others."""
 UNVERSIONED: Final = {".git", ".venv", "build", "data", "respraft-data"}
 
 _CODE_BLOCK: Final = re.compile(r"^ *```.*?^ *```", re.MULTILINE | re.DOTALL)
@@ -89,15 +87,10 @@ def test_each_guarantee_has_tests_that_exist() -> None:
 def test_the_index_has_every_page() -> None:
     index = PROJECT / "docs/README.md"
     listed = {(index.parent / target).resolve() for target, _ in _LINK.findall(_text(index))}
-    assert listed == {path.resolve() for path in set(DOCUMENTS) - {index, PROJECT / "README.md", *MOVED}}
+    assert listed == {path.resolve() for path in set(DOCUMENTS) - {index, PROJECT / "README.md"}}
 
 
-def test_nothing_sends_a_reader_to_a_page_that_has_moved() -> None:
-    files = [*DOCUMENTS, *(PROJECT / "respraft").rglob("*.py"), *(PROJECT / "conf").rglob("*.*")]
-    assert [(file.name, page.name) for file in files for page in MOVED if page.name in _text(file)] == []
-
-
-@pytest.mark.parametrize("commit", [None, *COMMITS.values()], ids=["present", *COMMITS])
+@pytest.mark.parametrize("commit", [None, COMMITS["0.8.0"]], ids=["present", "0.8.0"])
 def test_pages_and_headings_that_messages_cite_exist(commit: str | None, tmp_path: Path) -> None:
     code = PROJECT if commit is None else code_of(commit, tmp_path)
     sources = [*(code / "respraft").rglob("*.py"), *(code / "conf").rglob("*.*")]

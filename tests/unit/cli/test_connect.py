@@ -95,14 +95,9 @@ def test_the_password_comes_from_the_url_an_option_a_file_or_the_environment(
     assert login("redis://:url@host -a option") == b"AUTH url"
 
 
-def test_abbreviations_of_earlier_releases_keep_their_meaning(tmp_path: Path) -> None:
-    file = tmp_path / "file"
-    file.touch()
-    for option in ("--p", "--pass", "--passw", "--password"):
-        assert PARSER.parse_args(["status", "a:1", option, str(file)]).password_file == file
-    bench = PARSER.parse_args(["bench", "a:1", "--c", "5", "--s", "1", "--u", "bob"])
-    assert (bench.clients, bench.seconds, bench.user) == (5, 1, "bob")
-    assert PARSER.parse_args(["import", "file", "a:1", "--s", "here"]).scratch == Path("here")
+@pytest.mark.parametrize("option", ["-a", "--pass", "--password"])
+def test_a_password_is_not_taken_for_the_name_of_a_file(option: str) -> None:
+    assert named(f"status a:1 {option} {__file__}")[0].password == __file__
 
 
 @pytest.mark.parametrize("line", ["status -h", "backup -h --stale", "import --help", "member remove a:1 -h"])

@@ -52,15 +52,6 @@ def test_a_subject_stands_for_its_file(docs):
     assert docs("redis.conf") == docs("docs/redis-conf.md")
 
 
-@pytest.mark.parametrize(("old", "new"), manual.MOVED.items())
-def test_a_page_of_an_earlier_release_leads_to_its_topic(docs, old, new):
-    assert docs(f"docs/{old}.md") == docs(f"{old}#a-section-that-is-gone") == docs(new)
-
-
-def test_a_section_that_has_moved_with_its_page_is_found(docs):
-    assert docs("point-in-time#copy-keys-back").startswith("## Copy keys back\n")
-
-
 def test_a_directory_lists_its_files(docs):
     assert "conf/helm/Chart.yaml" in docs("conf/helm/").splitlines()
 

@@ -193,7 +193,6 @@ def test_commands_are_turned_off_in_each_spelling():
     text = "rename-command keys ''\nrename-command MIGRATE \"\"\nrename-command BF.ADD ''"
     flags = """--rename-command DEL '' '--rename-command SET ""' --rename-command 'GET ""'"""
     assert configured(text, flags).redis.disabled == {b"KEYS", b"MIGRATE", b"DEL", b"SET", b"GET"}
-    assert "Remove one of the two" in refusal(text, "--cluster-feature-level-max 6")
 
 
 def test_port_0_leaves_only_the_ports_that_are_named():

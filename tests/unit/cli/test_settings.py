@@ -117,16 +117,6 @@ def test_a_flag_wins_over_a_variable_and_that_over_the_file():
     assert (client.max_clients, client.slowlog_max, client.acl_log_max) == (3, 2, 1)
 
 
-@pytest.mark.parametrize("command", ["server", "repair --r", "recover --y", "restore a.backup"])
-def test_abbreviations_of_earlier_releases_keep_their_meaning(command):
-    shortest = len("--conf" if "repair" in command else "--c")  # It also had --contact.
-    for end in range(shortest, len("--config")):
-        for words in (["--config"[:end], "n.toml"], [f"{'--config'[:end]}=n.toml"]):
-            assert PARSER.parse_args([*command.split(), *words]).config == Path("n.toml")
-    with pytest.raises(SystemExit, match="0"):
-        PARSER.parse_args([*command.split(), "--h"])
-
-
 def test_a_secret_replaces_the_file_of_a_lower_source():
     assert (
         configured("--requirepass new", RESPRAFT_CLIENT_REQUIREPASS_FILE="gone").client.requirepass == "new"

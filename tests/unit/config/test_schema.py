@@ -295,9 +295,7 @@ def test_a_data_directory_of_another_user_is_refused(tmp_path: Path) -> None:
             checked.result()
 
 
-def test_a_key_of_an_earlier_release_is_ignored_with_a_warning() -> None:
-    config = parse(MINIMAL + "[server]\nworkers = 4\n")
-    assert config == parse(MINIMAL) == parse(MINIMAL + "[server]\n")
-    assert [warning.partition(":")[0] for warning in config.warnings] == ["server.workers is ignored"]
-    with pytest.raises(ConfigError, match="server is not known"):
-        parse(MINIMAL + "[server]\nworkers = 4\nport = 1\n")
+def test_a_key_of_the_release_before_is_ignored_with_a_warning() -> None:
+    config = parse("[cluster]\ngroup_wait_ms = 1\n")
+    assert config == parse("")
+    assert [warning.partition(":")[0] for warning in config.warnings] == ["cluster.group_wait_ms is ignored"]
