@@ -15,7 +15,7 @@ from respraft.cli.connection_options import address_words, names_server
 from respraft.cli.output import warn
 from respraft.cli.own_node import is_listening, own_node
 from respraft.config.environment import FILE_VARIABLE
-from respraft.config.secrets import read_password
+from respraft.config.secrets import read_secret
 from respraft.config.values import PORT_MAX, ConfigError
 from respraft.net.client import (
     CONNECT_S,
@@ -56,13 +56,12 @@ def servers_of(arguments: argparse.Namespace, *, has_files: bool = False) -> lis
     if "://" in (arguments.socket or ""):
         raise ConfigError("-s takes the path of a Unix socket. Name a URL with -u")
     urls = [_with_options(url, arguments) for url in _urls_of(arguments, has_files=has_files)]
-    password, as_saved = ("", "") if all(url.password for url in urls) else _password_of(arguments)
+    password = "" if all(url.password for url in urls) else _password_of(arguments)
     tls = asks_for_tls(arguments)
     context = tls_context(arguments) if tls or any(url.tls for url in urls) else None
     servers = [
         structs.replace(
             server_at(url, user=arguments.user, password=password),
-            password_as_saved="" if url.password else as_saved,
             tls=tls or url.tls,
             tls_context=context,
             tls_name=arguments.sni or "",
@@ -117,9 +116,9 @@ def tls_context(arguments: argparse.Namespace) -> ssl.SSLContext:
 def sources_of(arguments: argparse.Namespace) -> list[Server]:
     """Return the servers that SOURCE of `import` names. They never get the password of the cluster."""
     urls = parse_urls(arguments.source)
-    password = as_saved = ""
+    password = ""
     if arguments.source_password_file is not None:
-        password, as_saved = read_password("--source-password-file", arguments.source_password_file)
+        password = read_secret("--source-password-file", arguments.source_password_file)
         urls = [replace(url, password="") for url in urls]
     files = {
         "--source-ca": arguments.source_ca,
@@ -130,12 +129,7 @@ def sources_of(arguments: argparse.Namespace) -> list[Server]:
         raise ConfigError("certificates for the source need rediss://")
     context = _context(files) if any(files.values()) else None
     return [
-        structs.replace(
-            server_at(url, password=password),
-            password_as_saved=as_saved,
-            tls_context=context,
-            hints=_SOURCE_HINTS,
-        )
+        structs.replace(server_at(url, password=password), tls_context=context, hints=_SOURCE_HINTS)
         for url in urls
     ]
 
@@ -244,12 +238,12 @@ def _with_options(url: Url, arguments: argparse.Namespace) -> Url:
     return replace(url, port=url.port or arguments.port, database=database)
 
 
-def _password_of(arguments: argparse.Namespace) -> tuple[str, str]:
+def _password_of(arguments: argparse.Namespace) -> str:
     if arguments.password is not None:
-        return arguments.password, ""
+        return arguments.password
     if arguments.password_file is not None:
-        return read_password("--password-file", arguments.password_file)
-    return os.environ.get(PASSWORD_VARIABLE, ""), ""
+        return read_secret("--password-file", arguments.password_file)
+    return os.environ.get(PASSWORD_VARIABLE, "")
 
 
 def _context(files: dict[str, Path | None], *, insecure: bool = False) -> ssl.SSLContext:

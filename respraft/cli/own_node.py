@@ -59,9 +59,7 @@ class OwnNode:
         """Add the password and TLS to a server that is this node, unless it has them. Raises ConfigError."""
         client = self.config.client
         if self.runs and not server.password and server.user in ("", "default"):
-            server = structs.replace(
-                server, password=client.requirepass, password_as_saved=self.config.raw_password
-            )
+            server = structs.replace(server, password=client.requirepass)
         if client.tls == REQUIRED and not (server.tls or server.path):
             server = structs.replace(server, tls=True, tls_context=self._context())
         return server

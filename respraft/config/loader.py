@@ -18,7 +18,7 @@ from respraft.config.groups import for_group
 from respraft.config.keys import BIND, KEYS, PORT, Given
 from respraft.config.members import members_of
 from respraft.config.schema import SECTIONS, TIMERS, Config, OfRedis
-from respraft.config.secrets import cluster_secrets, read_secrets
+from respraft.config.secrets import read_secrets
 from respraft.config.values import (
     PORT_MAX,
     ConfigError,
@@ -135,7 +135,7 @@ def _configure(
         raise ConfigError(
             _said(port.origin, "with port 0, no client could connect. Name a port, or a unixsocket")
         )
-    raw_password = _read_secret_files(values, origins, warnings)
+    _read_secret_files(values, origins)
     with naming_origins(origins, path):
         if redis is not None:
             values = defaults.of_redis(values, has_file=redis.rest.has_file) | values
@@ -157,7 +157,6 @@ def _configure(
             origins=origins,
             automatic_timers=origins.keys().isdisjoint(TIMERS),
             awaits_init=awaits_init,
-            raw_password=raw_password,
             warnings=tuple(warnings),
             redis=redis.rest if redis else OfRedis(),
         )
@@ -229,9 +228,8 @@ def _converted(given: Mapping[str, Given], client_port: int, warnings: list[str]
     return values
 
 
-def _read_secret_files(values: dict[str, Any], origins: dict[str, str], warnings: list[str]) -> str:
-    """Set each secret that is in a file. Return `Config.raw_password`."""
-    raw_password = ""
+def _read_secret_files(values: dict[str, Any], origins: dict[str, str]) -> None:
+    """Set each secret that is in a file."""
     for name, key in KEYS.items():
         file_key = f"{name}_file"
         if not key.is_secret or not values.get(file_key):
@@ -239,11 +237,5 @@ def _read_secret_files(values: dict[str, Any], origins: dict[str, str], warnings
         with _from(origins[file_key]):
             if values.get(name):
                 raise ConfigError(f"{name} and {file_key} are both given; keep one of them")
-            found = read_secrets(file_key, Path(values[file_key]), secret_lines(key.field))
-        origins[name] = origins[file_key]
-        warnings += filter(None, [found.warning])
-        if name == "client.requirepass":
-            values[name], raw_password = found.lines[0], "".join(found.raw[:1])
-        else:
-            values[name] = cluster_secrets(found)
-    return raw_password
+            lines = read_secrets(file_key, Path(values[file_key]), secret_lines(key.field))
+        values[name], origins[name] = "\n".join(lines), origins[file_key]

@@ -915,8 +915,6 @@ class Config:
     awaits_init: bool = field(default=False, compare=False)
     """`cluster.init` is false only because the node has a secret or an open peer port. The node still founds
     a cluster on the files of Redis, and rejoins one that has a member at its address."""
-    raw_password: str = field(default="", repr=False, compare=False)
-    """`client.requirepass` with the BOM or the blanks that its file has. It is a password too."""
     warnings: tuple[str, ...] = field(default=(), compare=False)
     """About what was ignored, or is better written in another way."""
     redis: OfRedis = field(default_factory=OfRedis, compare=False)

@@ -2,12 +2,11 @@
 
 import logging
 import stat
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from respraft.config.file_watch import FileWatch
-from respraft.config.schema import SECRET_CHARACTERS_MIN, SECRETS_MAX
+from respraft.config.schema import SECRET_CHARACTERS_MIN
 from respraft.config.text import decode
 from respraft.config.values import ConfigError
 
@@ -22,18 +21,6 @@ _log: Final = logging.getLogger("respraft.node")
 _CONTAINER_SECRETS: Final = Path("/run/secrets")
 """Docker and Kubernetes put the secrets of a container here. All users can read them, but a container has
 only one user."""
-
-
-@dataclass(frozen=True, slots=True, repr=False)
-class Secrets:
-    """The content of a file with secrets."""
-
-    lines: list[str]
-    """The secrets, without a BOM and without blanks around them."""
-    raw: list[str]
-    """The lines that have a BOM or blanks, as they are. Releases up to 0.2.0 use this form."""
-    warning: str
-    """For the log, if there are such lines."""
 
 
 class SecretFile:
@@ -51,31 +38,22 @@ class SecretFile:
         return self._watch.read(self._read, forced=forced)
 
     def _read(self) -> str:
-        found = read_secrets(self._key, self._path, self._lines_max)
-        text = cluster_secrets(found)
-        if min(map(len, text.split("\n"))) < SECRET_CHARACTERS_MIN:
+        lines = read_secrets(self._key, self._path, self._lines_max)
+        if min(map(len, lines)) < SECRET_CHARACTERS_MIN:
             raise ConfigError(
                 f"{self._key}: a secret in {self._path} has fewer than {SECRET_CHARACTERS_MIN} characters"
             )
-        if found.warning:
-            _log.warning("%s", found.warning)
         _log.info("%s was read again: new connections use its secret", self._key)
-        return text
+        return "\n".join(lines)
 
 
 def read_secret(key: str, path: Path) -> str:
     """Return the only secret in a file. See `read_secrets`."""
-    return read_secrets(key, path, 1).lines[0]
+    return read_secrets(key, path, 1)[0]
 
 
-def read_password(key: str, path: Path) -> tuple[str, str]:
-    """Return the only secret in a file, and its raw form if that differs. See `read_secrets`."""
-    found = read_secrets(key, path, 1)
-    return found.lines[0], "".join(found.raw[:1])
-
-
-def read_secrets(key: str, path: Path, lines_max: int) -> Secrets:
-    """Return the secrets in a file.
+def read_secrets(key: str, path: Path, lines_max: int) -> list[str]:
+    """Return the secrets in a file, without a BOM and without blanks around them.
 
     Args:
         key: The configuration key that names the file, for errors.
@@ -95,32 +73,7 @@ def read_secrets(key: str, path: Path, lines_max: int) -> Secrets:
     if len(lines) > lines_max:
         most = "one line" if lines_max == 1 else f"{lines_max} lines at most"
         raise ConfigError(f"{key}: {path} has several lines; write only the secret into it, as {most}")
-    try:
-        as_saved = content.decode("utf-8").replace("\r\n", "\n").split("\n")
-    except UnicodeDecodeError:
-        as_saved = []
-    raw = [line for line in as_saved if _clean(line.replace("\0", "")) and line not in lines]
-    warning = (
-        f"{key}: {path} has a byte order mark (BOM) or blanks around the secret. The secret counts with and "
-        "without them, because releases up to 0.2.0 took them for a part of it. Remove them when no node or "
-        "client sends them any more"
-    )
-    return Secrets(lines, raw, warning if raw else "")
-
-
-def cluster_secrets(found: Secrets) -> str:
-    """Return the lines of `cluster.secret`: both forms of each secret, as far as a handshake has room.
-
-    The raw forms come first, because a node of 0.2.0 with the same file has only those.
-    """
-    if not found.raw:
-        return "\n".join(found.lines)
-    has_raw = {_clean(line) for line in found.raw}
-    plain = [line for line in found.lines if line not in has_raw]
-    cleaned = [
-        line for line in reversed(found.lines) if line in has_raw and len(line) >= SECRET_CHARACTERS_MIN
-    ]
-    return "\n".join([*found.raw, *plain, *cleaned][:SECRETS_MAX])
+    return lines
 
 
 def _clean(line: str) -> str:

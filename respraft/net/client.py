@@ -73,8 +73,6 @@ class Server(msgspec.Struct, frozen=True, kw_only=True):
     """A Unix socket, in place of host and port. It never has TLS."""
     user: str = ""
     password: str = ""
-    password_as_saved: str = ""
-    """A second try: the password with the BOM or the blanks of its file, as a node of 0.2.0 reads it."""
     may_be_open: bool = False
     """Whether a server that has no password is accepted although `password` is set, as by redis-cli."""
     database: int | None = None
@@ -103,11 +101,6 @@ class Server(msgspec.Struct, frozen=True, kw_only=True):
             return [b"PING"]
         words = filter(None, ("AUTH", self.user, self.password))
         return [word.encode("utf-8", "surrogateescape") for word in words]
-
-    def second_try(self) -> Server | None:
-        """Return the server with `password_as_saved` as its password. None: there is none."""
-        saved = self.password_as_saved
-        return msgspec.structs.replace(self, password=saved, password_as_saved="") if saved else None
 
     def context(self) -> ssl.SSLContext | None:
         """Return the TLS context for a connection. None: no TLS."""
@@ -225,10 +218,6 @@ class Connection:
         password = server.password
         if password and isinstance(reply := self._greet(server.login), ServerError):
             is_open = "without any password configured" in str(reply) or "no password is set" in str(reply)
-            if not is_open and (second := server.second_try()):
-                self.server = second
-                self._log_in()
-                return
             if not (is_open and server.may_be_open):
                 raise self._refused("the password", reply)
             password = ""

@@ -41,9 +41,8 @@ class Stream:
     async def log_in(self, server: Server) -> ServerError | None:
         """Send the password. Return the refusal, if there is one."""
         self.send(server.login)
-        if not isinstance(reply := await self.reply(), ServerError):
-            return None
-        return await self.log_in(second) if (second := server.second_try()) else reply
+        reply = await self.reply()
+        return reply if isinstance(reply, ServerError) else None
 
     def send(self, args: Sequence[str | bytes]) -> None:
         """Send a command without waiting for a reply."""

@@ -1,6 +1,5 @@
 """Nodes that have only flags and variables: one serves at once, keeps its data, and grows into a cluster."""
 
-import asyncio
 import os
 import subprocess
 import sys
@@ -11,7 +10,6 @@ from pathlib import Path
 import pytest
 import redis
 
-from respraft.bootstrap.client_port import ask
 from respraft.cli.main import main
 from tests.integration.cluster import PATIENT, REPOSITORY, STOP_TIMEOUT_S
 from tests.integration.eventually import eventually
@@ -33,11 +31,11 @@ def start(tmp_path: Path) -> Iterator[Start]:
     }
     (tmp_path / "password").write_bytes(b"\xef\xbb\xbfpa55 \r\n")
 
-    def node(port: int, *flags: str, password: str = "pa55") -> tuple[subprocess.Popen[bytes], redis.Redis]:
+    def node(port: int, *flags: str) -> tuple[subprocess.Popen[bytes], redis.Redis]:
         command = [sys.executable, "-m", "respraft", "server", "--port", str(port), *flags]
         with (tmp_path / "log").open("ab") as log:
             process = subprocess.Popen(command, cwd=tmp_path, env=environment, stderr=log)
-        client = redis.Redis(LOOPBACK, port, password=password, socket_timeout=60, retry=None)
+        client = redis.Redis(LOOPBACK, port, password="pa55", socket_timeout=60, retry=None)
         started.append((process, client))
 
         def answers() -> bool:
@@ -64,7 +62,7 @@ def test_a_single_node_serves_at_once_finds_its_data_again_and_grows(start: Star
     process.kill()
     process.wait(STOP_TIMEOUT_S)
 
-    _, first = start(port, password="\ufeffpa55 ")
+    _, first = start(port)
     assert first.get("k") == b"v"
 
     _, second = start(port + 1, "--dir", "second", "--join", f"{LOOPBACK}:{port}")
@@ -75,20 +73,6 @@ def test_a_single_node_serves_at_once_finds_its_data_again_and_grows(start: Star
         return False
 
     eventually(has_the_key)
-
-
-def test_tools_and_nodes_log_in_where_only_the_raw_form_of_a_password_counts(
-    start: Start, tmp_path: Path
-) -> None:
-    """That is so on a node of 0.2.0."""
-    port, raw = free_base([100, 200]), "\ufeffpa55 "
-    _, client = start(port, "--requirepass", raw, password=raw)
-    assert client.set("k", "v")
-    address = f"{LOOPBACK}:{port}"
-    assert main(["backup", address, str(tmp_path / "b"), "--password-file", str(tmp_path / "password")]) == 0
-    for password, raw_password in (("pa55", raw), (raw, "pa55")):
-        reply = ask(address, "GET", "k", timeout_s=60, password=password, raw_password=raw_password)
-        assert asyncio.run(reply) == b"v"
 
 
 def test_a_backup_is_restored_with_flags(start: Start, tmp_path: Path) -> None:

@@ -27,7 +27,7 @@ from respraft.cli.output import Failed, interruptible, plural, say, warn
 from respraft.cli.progress import shown, status
 from respraft.cli.shard.groups import BlockingTool, finish
 from respraft.config.buckets import is_in_bucket
-from respraft.config.secrets import read_password
+from respraft.config.secrets import read_secret
 from respraft.config.values import ConfigError
 from respraft.exit_codes import EXIT_FAILED, EXIT_INCOMPLETE, EXIT_OK, EXIT_WRONG
 from respraft.migration.exported import Exported
@@ -153,10 +153,8 @@ def _source_at(seeds: list[Server], arguments: argparse.Namespace) -> Source:
     """Return the source behind the first address that answers. A Sentinel may have a login of its own."""
     login = seeds[0]
     if arguments.sentinel_password_file is not None:
-        password, as_saved = read_password("--sentinel-password-file", arguments.sentinel_password_file)
-        seeds = [
-            structs.replace(each, user="", password=password, password_as_saved=as_saved) for each in seeds
-        ]
+        password = read_secret("--sentinel-password-file", arguments.sentinel_password_file)
+        seeds = [structs.replace(each, user="", password=password) for each in seeds]
     try:
         seed = reach_for_all_databases(seeds)
     except ServerRefused as error:
@@ -167,7 +165,7 @@ def _source_at(seeds: list[Server], arguments: argparse.Namespace) -> Source:
 def _open_sentinel(seeds: list[Server], refusal: ServerRefused) -> Server:
     """Return a Sentinel that needs no login, and so does not know the master's user. Or raise `refusal`."""
     for seed in seeds:
-        without_login = structs.replace(seed, user="", password="", password_as_saved="")
+        without_login = structs.replace(seed, user="", password="")
         with contextlib.suppress(ServerFailed):
             if seed.user and identity_of(without_login)[0] == "sentinel":
                 return without_login

@@ -9,7 +9,7 @@ from typing import Final
 
 from respraft.cli.output import say, warn
 from respraft.config import Config, ConfigError
-from respraft.config.secrets import read_password
+from respraft.config.secrets import read_secret
 from respraft.daemon.user_reset import LOOK_S, RESET_NOTE, Reset
 from respraft.engine.acl.rules import has_spaces, hash_of
 from respraft.engine.acl.users import DEFAULT
@@ -34,7 +34,7 @@ def reset_user(config: Config, name: str, password_file: Path | None) -> int:
     if exists(path):
         raise ConfigError(f"an earlier reset waits in {path}. Let the node carry it out, or delete that file")
     if password_file is not None:
-        password = read_password("--password-file", password_file)[0]
+        password = read_secret("--password-file", password_file)
     else:
         password = "" if user == DEFAULT else secrets.token_hex(32)
     path.with_name(File.PROVISIONAL_USER).unlink(missing_ok=True)

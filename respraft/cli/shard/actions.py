@@ -149,7 +149,7 @@ def _add(call: _Run) -> Document:
 def _log_in_to_new(known: Server, new: Server) -> Server:
     """Return a new group with the login of its address, or with that of the cluster if it has the users."""
     usual = structs.replace(at(known, new.address), may_be_open=True)
-    own = structs.replace(usual, user=new.user, password=new.password, password_as_saved="")
+    own = structs.replace(usual, user=new.user, password=new.password)
     try:
         return reach([own, usual] if new.password else [usual])
     except WrongServer:

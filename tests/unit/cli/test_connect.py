@@ -13,7 +13,7 @@ from threading import Thread
 import pytest
 from rich.console import Console
 
-from respraft.cli.connect import reach, servers_of
+from respraft.cli.connect import servers_of
 from respraft.cli.inspection.status import picture
 from respraft.cli.main import main, make_parser
 from respraft.cli.member.actions import Member, quorum_after_removal
@@ -159,13 +159,6 @@ def test_a_wrong_server_is_named_in_one_line_and_in_json(replies: list[bytes], c
     [line] = ended.stderr.splitlines()
     assert said in line and "secret" not in line + ended.stdout
     assert ended.returncode == json.loads(ended.stdout)["exit_code"] == code
-
-
-def test_a_password_file_with_a_bom_also_opens_a_node_that_takes_the_bom_for_a_part(tmp_path: Path) -> None:
-    (tmp_path / "file").write_text("\ufeffsecret\n", encoding="utf-8")
-    with answering(b"-WRONGPASS\r\n", b"+OK\r\n", b"+PONG\r\n") as address:
-        servers = named(f"status {address} --password-file {tmp_path}/file")
-        assert (servers[0].password, reach(servers).password) == ("secret", "\ufeffsecret")
 
 
 def test_tls_to_a_port_without_it_is_named() -> None:

@@ -6,14 +6,14 @@ import pytest
 
 from respraft.config import SECRETS_MAX, ConfigError
 from respraft.config.loader import parse
-from respraft.config.secrets import SecretFile, others_can_read, read_password
+from respraft.config.secrets import SecretFile, others_can_read, read_secret
 
 
 @pytest.mark.parametrize("content", [b"pa55 word", b"pa55 word\n", b"pa55 word\r\n"])
 def test_a_secret_is_the_line_without_its_line_end(tmp_path: Path, content: bytes) -> None:
     path = tmp_path / "password"
     path.write_bytes(content)
-    assert read_password("client.requirepass_file", path) == ("pa55 word", "")
+    assert read_secret("client.requirepass_file", path) == "pa55 word"
 
 
 @pytest.mark.parametrize(
@@ -32,13 +32,13 @@ def test_a_file_without_a_usable_secret_is_refused_and_its_content_not_shown(
     path = tmp_path / "password"
     path.write_bytes(content)
     with pytest.raises(ConfigError, match=rf"^client\.requirepass_file: {path} {reason}") as caught:
-        read_password("client.requirepass_file", path)
+        read_secret("client.requirepass_file", path)
     assert "pa55" not in str(caught.value)
 
 
 def test_the_error_about_a_missing_file_says_what_to_do(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="No such file or directory.*openssl rand"):
-        read_password("cluster.secret_file", tmp_path / "missing")
+        read_secret("cluster.secret_file", tmp_path / "missing")
 
 
 def test_others_can_read_a_file_if_its_mode_and_all_directories_allow_it(tmp_path: Path) -> None:
@@ -51,43 +51,30 @@ def test_others_can_read_a_file_if_its_mode_and_all_directories_allow_it(tmp_pat
 
 
 @pytest.mark.parametrize(
-    ("content", "raw"),
+    "content",
     [
-        (b"\n\npa55 word\r\n\r\n \n", ""),
-        ("pa55 word\r\n".encode("utf-16"), ""),
-        (b"\xef\xbb\xbfpa55 word\r\n", "\ufeffpa55 word"),
-        (b" pa55 word\t\n", " pa55 word\t"),
+        b"\n\npa55 word\r\n\r\n \n",
+        "pa55 word\r\n".encode("utf-16"),
+        b"\xef\xbb\xbfpa55 word\r\n",
+        b" pa55 word\t\n",
     ],
 )
-def test_a_password_counts_without_a_bom_and_blanks_and_with_them(
-    tmp_path: Path, content: bytes, raw: str
-) -> None:
+def test_a_password_counts_without_a_bom_and_blanks(tmp_path: Path, content: bytes) -> None:
     (tmp_path / "password").write_bytes(content)
     config = parse(f'client.requirepass_file = "{tmp_path}/password"')
-    assert (config.client.requirepass, config.raw_password) == ("pa55 word", raw)
-    assert len(config.warnings) == bool(raw)
+    assert (config.client.requirepass, config.warnings) == ("pa55 word", ())
     assert "pa55" not in repr(config)
 
 
-A, B, C = "a" * 16, "b" * 16, "c" * 16
+A, B = "a" * 16, "b" * 16
 
 
-@pytest.mark.parametrize(
-    ("text", "lines"),
-    [
-        (f"{A}\n\n{B}\n\n", [A, B]),
-        (f"\ufeff{A}\r\n{B}\r\n", [f"\ufeff{A}", B, A]),
-        (f"{A[1:]} \n", [f"{A[1:]} "]),
-        (f"{A} \n{B} \n{C} \n", [f"{A} ", f"{B} ", f"{C} ", C]),
-    ],
-)
-def test_the_cluster_secret_has_every_line_that_a_node_of_0_2_0_has(
-    tmp_path: Path, text: str, lines: list[str]
-) -> None:
+@pytest.mark.parametrize("text", [f"{A}\n\n{B}\n\n", f"\ufeff{A}\r\n{B}\r\n", f"{A} \n {B}"])
+def test_the_cluster_secret_has_each_line_without_a_bom_and_blanks(tmp_path: Path, text: str) -> None:
     path = tmp_path / "secret"
     watched = SecretFile("cluster.secret_file", str(path), SECRETS_MAX)
     path.write_bytes(text.encode())
-    assert parse(f'cluster.secret_file = "{path}"').cluster.secret == watched.changed() == "\n".join(lines)
+    assert parse(f'cluster.secret_file = "{path}"').cluster.secret == watched.changed() == f"{A}\n{B}"
 
 
 def test_a_running_node_takes_no_secret_with_which_it_could_not_start(tmp_path: Path) -> None:
