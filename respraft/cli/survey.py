@@ -18,7 +18,7 @@ from typing import Final
 import msgspec
 
 from respraft.cli.connect import first_answer, no_member
-from respraft.compat import VERSION_OF_LEVEL
+from respraft.compat import LIVE_LEVEL_MIN, TOO_OLD
 from respraft.config.values import ConfigError, parse_address
 from respraft.net.client import (
     Connection,
@@ -40,7 +40,6 @@ from respraft.status.node_view import (
     STOPPED,
     STUCK,
     UP,
-    LongCommand,
     NodeView,
 )
 from respraft.watchdog.stall import Stall, ask, place_of_file, places_of
@@ -73,7 +72,7 @@ class _Answer:
     info: Mapping[str, str]
     own: NodeView
     others: Mapping[int, NodeView]
-    """Its reports of the other members. Releases before 0.3.0 show none."""
+    """Its reports of the other members."""
     asked_s: float
 
 
@@ -199,7 +198,7 @@ class _Survey:
             return False
         if own.origin and first.own.origin:
             return own.origin == first.own.origin
-        # An older release, or a node without a log, does not tell its origin.
+        # A node without a log does not tell its origin.
         peer = _peer_address(answer, member.id)
         if peer is None:
             return not self._tunnelled
@@ -318,48 +317,18 @@ def _ask_on(connection: Connection) -> _Answer:
     try:
         reports = [_decode(value) for name, value in info.items() if name.startswith("report_")]
         others = {report.id: report for report in reports}
-        own = others.pop(int(info["raft_node_id"]), None) or _view_of_older_release(info)
+        own = others.pop(int(info["raft_node_id"]), None)
         ahead_ms = int(info.get("raft_clock_ms", begin_ms)) - begin_ms
     except (KeyError, ValueError, msgspec.DecodeError) as error:
         raise WrongServer(f"{connection.server.address} is no respraft node") from error
+    if own is None or own.level_max < LIVE_LEVEL_MIN:
+        raise ServerRefused(f"{connection.server.address} runs {TOO_OLD}")
     others = {
         node_id: replace(report, clock_ms=report.clock_ms + ahead_ms, reply_ms=took_ms)
         for node_id, report in others.items()
     }
     return _Answer(
         connection.server, info, replace(own, clock_ms=ahead_ms, reply_ms=took_ms), others, begin_s
-    )
-
-
-def _view_of_older_release(info: Mapping[str, str]) -> NodeView:
-    """Return what INFO says about a node that has no section `reports`."""
-
-    def number(name: str) -> int:
-        return int(info.get(f"raft_{name}") or 0)
-
-    peers = [name for name in info if name.startswith("raft_node") and name[9:].isdigit()]
-    long_commands = [_fields(info[name]) for name in info if name.startswith("raft_long_command")]
-    version = info.get("respraft_version", "")
-    return NodeView(
-        id=number("node_id"),
-        address="",
-        state=info["raft_state"],
-        role=info.get("raft_role", ""),
-        leader=number("leader_id"),
-        last_index=number("current_index"),
-        applied_index=number("last_applied_index"),
-        fsync_ms=number("fsync_recent_microseconds") / 1000,
-        disk_free_bytes=number("disk_free_bytes"),
-        disk_full=info.get("raft_disk_full") == "yes",
-        data_differs=info.get("raft_data_differs") == "yes",
-        unloadable_items=number("unloadable_items"),
-        version=version,
-        level=number("feature_level"),
-        level_max=next((level for level, each in VERSION_OF_LEVEL.items() if each == version), 0),
-        peers_down=tuple(int(name[9:]) for name in peers if "state=disconnected" in info[name]),
-        long_commands=tuple(
-            LongCommand(each["kind"], each["name"], int(each["age_ms"])) for each in long_commands
-        ),
     )
 
 

@@ -16,7 +16,7 @@ from respraft.byte_strings import total_length
 from respraft.commands.registry import KEYSPACE
 from respraft.commands.streams import iid_of
 from respraft.engine.catalog.definition import keys_of
-from respraft.rdb.dump import seal, unseal
+from respraft.rdb.dump import seal
 from respraft.rdb.file_reader import (
     PART_ELEMENTS,
     WHOLE_BYTES_MAX,
@@ -29,8 +29,8 @@ from respraft.rdb.file_reader import (
     Whole,
 )
 from respraft.rdb.foreign import encode_json
-from respraft.rdb.primitives import Reader, as_integer, spend_nothing
-from respraft.rdb.streams import FORM_7_2, GroupValue, StreamValue, decode_stream, encode_stream
+from respraft.rdb.primitives import as_integer
+from respraft.rdb.streams import GroupValue, StreamValue, encode_stream
 from respraft.rdb.values import Form, Kind, Value, version_for
 from respraft.resp.errors import ReplyError
 
@@ -154,16 +154,6 @@ def with_expire_time(args: list[bytes], executed_ms: int) -> list[bytes]:
         if word in (b"EX", b"PX"):
             return [*args[:at], b"PXAT", end(args[at + 1], word), *args[at + 2 :]]
     return args
-
-
-def without_active_times(command: Command) -> Command:
-    """Return a RESTORE of a stream of Redis 7.2 in the form of Redis 7.0. Other commands stay."""
-    payload = command[3] if command[0] == b"RESTORE" else None
-    if not isinstance(payload, bytes) or payload[0] != FORM_7_2:
-        return command
-    stream = decode_stream(Reader(unseal(payload, any_version=True)[1:], spend_nothing), FORM_7_2)
-    data = encode_stream(stream)
-    return [*command[:3], seal(data, version_for(data)), *command[4:]]
 
 
 def name_of(command: Command) -> str:

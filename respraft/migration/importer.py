@@ -10,9 +10,8 @@ from itertools import chain
 from pathlib import Path
 from typing import Final, Protocol
 
-from respraft.compat import CURRENT
 from respraft.keyspace.rows.record import DATABASES
-from respraft.migration.commands import Command, commands_of, divided, without_active_times
+from respraft.migration.commands import Command, commands_of, divided
 from respraft.migration.omissions import Omissions
 from respraft.rdb.dump import unseal, version_of
 from respraft.rdb.file_format import Code
@@ -84,8 +83,6 @@ class Importer:
         """Of the next command."""
         self.keeps_expired = keeps_expired
         """Keys whose TTL has ended are imported, too, because commands follow that may renew them."""
-        self.compat = CURRENT
-        """The switches of the cluster."""
         self._scratch = scratch
 
     def load(self, file: RdbReader, advance: Callable[[int], object] = lambda _size: None) -> None:
@@ -187,7 +184,7 @@ class Importer:
         reprieved: bool,
         creates: bool = False,
     ) -> None:
-        for command in commands if self.compat.newer_payloads else map(without_active_times, commands):
+        for command in commands:
             self.target.omissions.large_keys.see(database, command, creates=creates)
             self.target.send(database, command, ordered=ordered, reprieved=reprieved, counts_as=counts_as)
             counts_as = ""

@@ -9,7 +9,6 @@ from contextlib import suppress
 from threading import Event, Thread
 from typing import Final
 
-from respraft.compat import HOW_TO_RAISE
 from respraft.migration.commands import Command
 from respraft.migration.target import RETRY_S, Target
 from respraft.net.client import Connection, Server, ServerError, ServerFailed
@@ -84,9 +83,9 @@ def _begin(target: Target) -> int:
         text = str(reply)
         if text.startswith("NOPERM"):
             raise NoReprieve("the user may not run RAFT.IMPORT. Give it the permission +raft.import")
-        if "unknown command" in text or ("needs feature level" in text and time.monotonic() > end_s):
-            raise NoReprieve(f"the cluster is below feature level 3. {HOW_TO_RAISE}")
-        if "needs feature level" not in text:
+        if "unknown command" in text:
+            raise NoReprieve("the server does not know RAFT.IMPORT. Name a node of this release of respraft")
+        if "needs feature level" not in text or time.monotonic() > end_s:
             raise ServerFailed(f"the cluster refuses RAFT.IMPORT: {text}")
         time.sleep(RETRY_S)
     return int(reply)

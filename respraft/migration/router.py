@@ -6,7 +6,6 @@ The commands of a slot keep their order. No slot may move meanwhile (`cli/data/p
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
-from respraft.compat import Compat
 from respraft.keyspace.shard_map import SLOTS, SlotRange
 from respraft.keyspace.slots import slot_of
 from respraft.migration.commands import Command, keys_named
@@ -79,10 +78,6 @@ class Router:
         parts = self.parts if _text(command[0]).upper() in _FOR_ALL else self.parts[:1]
         replies = [part.ask(command) for part in parts]
         return next((reply for reply in replies if isinstance(reply, ServerError)), replies[0])
-
-    def compat(self) -> Compat:
-        """Return the switches of the group with the lowest feature level."""
-        return min([part.compat() for part in self.parts], key=lambda each: each.level)
 
     def count_keys(self) -> int:
         """Return the number of keys in all groups."""

@@ -14,7 +14,6 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
-from respraft.compat import CURRENT, Compat, at_level
 from respraft.keyspace.rows.record import DATABASES
 from respraft.migration.commands import Command, name_of
 from respraft.migration.late_writes import LateWrites
@@ -181,12 +180,6 @@ class Target:
                 break
             time.sleep(RETRY_S)
         return reply
-
-    def compat(self) -> Compat:
-        """Return the switches of the cluster; the newest if the user may not ask."""
-        reply = self.ask([b"INFO", b"raft"])
-        level = re.search(rb"raft_feature_level:(\d+)", reply) if isinstance(reply, bytes) else None
-        return CURRENT if level is None else at_level(int(level[1]))
 
     def count_keys(self) -> int:
         """Return the number of keys in all databases; 0 if the user may not ask."""

@@ -179,7 +179,7 @@ class NodeView:
     imports: int = 0
     """Running imports, whose keys only their sources expire."""
     unready: str = ""
-    """Why it is not ready (`replica/readiness.py`). Releases before 0.4.0 do not tell."""
+    """Why it is not ready (`replica/readiness.py`)."""
     bad_entry: SuspectStatus | None = None
     quarantined: tuple[str, ...] = ()
     """Some kinds of commands that run only in a worker (`engine/quarantine.py`)."""

@@ -184,15 +184,15 @@ def test_an_unfinished_upgrade_is_shown_by_nodes_of_both_releases(
     make_cluster: ClusterFactory, tmp_path: Path
 ) -> None:
     cluster = make_cluster(settings=STEADY)
-    cluster.nodes[3].code = code_of(COMMITS["0.2.0"], tmp_path)
+    cluster.nodes[3].code = code_of(COMMITS["0.8.0"], tmp_path)
     announce(cluster, {2: f"127.0.0.1:{free_ports(1)[0]}"})
     cluster.start()
-    note = f"An upgrade is unfinished: 0.2.0 on node 3; {VERSION} on nodes 1 and 2."
+    note = f"An upgrade is unfinished: 0.8.0 on node 3; {VERSION} on nodes 1 and 2."
 
     def is_noted(node_id: int) -> bool:
         nodes = survey(parse_server(address(cluster, node_id)))
         verdict = judge(nodes)
-        return verdict.works and level_of(nodes) == 2 and note in " ".join(verdict.notes)
+        return verdict.works and level_of(nodes) == 8 and note in " ".join(verdict.notes)
 
     for node_id in (1, 3):
         eventually(partial(is_noted, node_id))

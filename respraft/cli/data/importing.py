@@ -314,7 +314,6 @@ class _Import:
                     "may be lost by that will be listed. Nor does it know of this import, so REPLICAOF "
                     "NO ONE answers OK without ending it"
                 )
-        self._importer.compat = self.target.compat()
 
     def _progress(self, advance: Callable[[int], object], size: int) -> None:
         """Stop once the cluster takes the import for ended. It would still accept keys without a TTL."""
@@ -385,7 +384,6 @@ class _Import:
         shard, importer = replica.shard, self._importer
         if shard.slots != ALL_SLOTS:
             importer = ShardImporter(shard, self.target, self._scratch)
-            importer.compat = self._importer.compat
         with shown(f"Importing {shard.server.address}", None) as advance:
             importer.load(RdbReader(replica.file), partial(self._progress, advance))
         return Feed(replica, importer)

@@ -40,8 +40,6 @@ _REMEDIES: Final = (
         EXIT_WRONG,
         "Log in as a user with +raft.status +raft.cluster +raft.node +raft.transfer_leader +raft.upgrade",
     ),
-    ("ERR unknown command", EXIT_WRONG, "That node runs an older release"),
-    ("ERR unknown subcommand", EXIT_WRONG, "That node runs an older release. Upgrade it first"),
     ("TIMEOUT the level", EXIT_FAILED, "Repeat this command"),
     (
         "CLUSTERDOWN",

@@ -1,8 +1,7 @@
 """`respraft member can-stop`: whether the other voters would serve clients without a node.
 
 It asks all members, as `respraft status` does. A voter counts only if it is ready, and has applied what the
-cluster had applied when the command began. That also finds a node that has only just fallen behind, and one
-of a release before 0.4.0, which does not report its readiness.
+cluster had applied when the command began. That also finds a node that has only just fallen behind.
 """
 
 import time

@@ -82,8 +82,8 @@ def _wait(path: Path) -> int:
             return EXIT_OK
         if time.monotonic() > end_s:
             warn(
-                "the node has not reset the user yet. It needs respraft 0.5.0 and a leader; see its log. It "
-                f"keeps trying until you delete {path}"
+                "the node has not reset the user yet. It needs a leader; see its log. It keeps trying "
+                f"until you delete {path}"
             )
             return EXIT_FAILED
         time.sleep(LOOK_S / 5)

@@ -150,9 +150,8 @@ def describe(server: Server, silence_s: float = SILENCE_S, *, is_current: bool =
         raft_status(connection)
         reply = connection.ask(["RAFT.SHARD", "CURRENT" if is_current else "STATUS"])
     if isinstance(reply, ServerError):
-        reason = "its release has no sharding. Upgrade it" if "unknown command" in str(reply) else reply
         kind = ServerRefused if str(reply).startswith(_REFUSALS) else ServerFailed
-        raise kind(f"{server.address} cannot describe its group: {reason}")
+        raise kind(f"{server.address} cannot describe its group: {reply}")
     return msgspec.json.decode(reply, type=Description)
 
 

@@ -18,6 +18,7 @@ from respraft.cli.inspection.status import picture
 from respraft.cli.main import main, make_parser
 from respraft.cli.member.actions import Member, quorum_after_removal
 from respraft.cli.progress import counted
+from respraft.compat import TOO_OLD
 from respraft.monitoring.diagnosis import judge
 from respraft.net.client import PASSWORD_VARIABLE, Server
 from respraft.status.findings import Finding, Kind
@@ -159,6 +160,16 @@ def test_a_wrong_server_is_named_in_one_line_and_in_json(replies: list[bytes], c
     [line] = ended.stderr.splitlines()
     assert said in line and "secret" not in line + ended.stdout
     assert ended.returncode == json.loads(ended.stdout)["exit_code"] == code
+
+
+@pytest.mark.parametrize("report", ["", 'report_1:{"id":1,"address":"","level_max":7}'])
+def test_a_node_of_a_release_before_0_8_0_is_named_with_the_remedy(report: str) -> None:
+    status = b"*6\r\n+node_id\r\n:1\r\n+cluster_id\r\n+demo\r\n+members\r\n*0\r\n"
+    info = f"raft_node_id:1\r\n{report}".encode()
+    with answering(b"+PONG\r\n", status, b"$%d\r\n%s\r\n" % (len(info), info)) as address:
+        ended = in_process("status", address)
+    assert ended.returncode == 2
+    assert f"{address} runs {TOO_OLD}" in ended.stderr
 
 
 def test_tls_to_a_port_without_it_is_named() -> None:

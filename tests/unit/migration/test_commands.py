@@ -8,12 +8,9 @@ from respraft.migration.commands import (
     commands_of,
     divided,
     with_expire_time,
-    without_active_times,
 )
-from respraft.rdb.dump import seal
 from respraft.rdb.file_reader import PART_ELEMENTS, Entry, StreamParts
-from respraft.rdb.streams import GroupValue, StreamNode, StreamValue, encode_stream
-from respraft.rdb.values import version_for
+from respraft.rdb.streams import GroupValue, StreamNode, StreamValue
 from respraft.resp.errors import ReplyError
 from tests.unit.commands.keyspace import NOON_MS, Keyspace
 
@@ -79,17 +76,6 @@ def test_a_large_stream_keeps_its_count_of_added_entries(added: int, shown: int)
     for command in commands_of(Entry(database=0, key=b"k", expire_at=0, value=parts)):
         assert not isinstance(keyspace.run(as_bytes(command)), ReplyError)
     assert keyspace("XINFO STREAM k")[b"entries-added"] == shown
-
-
-def test_a_stream_of_redis_7_2_goes_into_a_cluster_below_level_3() -> None:
-    group = GroupValue(b"group", bytes(16), 0, [], {b"reader": NOON_MS}, (), {b"reader": NOON_MS - 1})
-    data = encode_stream(StreamValue([], 0, bytes(16), bytes(16), bytes(16), 0, [group]), keeps_active=True)
-    restore: Command = [b"RESTORE", b"k", 0, seal(data, version_for(data))]
-    keyspace = Keyspace()
-    keyspace.machine.use_level(2)
-    assert isinstance(keyspace.run(as_bytes(restore)), ReplyError)
-    keyspace.run(as_bytes(without_active_times(restore)))
-    assert keyspace("XGROUP CREATECONSUMER k group reader") == 0
 
 
 @pytest.mark.parametrize("option", [b"IDMP producer 1", b"MAXLEN 5 IDMPAUTO producer"])
