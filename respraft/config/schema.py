@@ -626,7 +626,7 @@ class RaftConfig:
 
     heartbeat_ms: int = limit(100, TICK_MS, 60_000)
     """A leader that has sent nothing else for this long sends a heartbeat. A multiple of 10 ms. If neither
-    this nor `election_timeout_ms` is set, a server sends one every 60 ms, from feature level 7 on."""
+    this nor `election_timeout_ms` is set, a server sends one every 60 ms."""
 
     election_timeout_ms: int = limit(500, 5 * TICK_MS, ELECTION_TIMEOUT_MS_MAX)
     """A follower starts an election if it has not heard from a leader for this long, or up to twice as long:

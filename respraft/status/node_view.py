@@ -41,8 +41,6 @@ OVERRIDES: Final = {
     "client.acl_file": "its users are not those in use. ACL LOAD reads the file, and ACL SAVE writes it",
     "`user`": "the cluster has other users than these lines of redis.conf, or one whose line was removed. "
     "Change them with ACL SETUSER and ACL DELUSER",
-    "`rename-command`": "it needs feature level 7, so this node refuses all scripts. Finish the upgrade, or "
-    "remove the lines",
     "client.notify_keyspace_events": "CONFIG SET has stored another value for all nodes",
     "client.announce": "the cluster has stored another address. RAFT.NODE MOVE changes it",
     "peer.announce": "the cluster has stored another address. RAFT.NODE MOVE changes it",

@@ -346,9 +346,3 @@ def test_a_restore_with_another_file_keeps_its_users_and_the_limits_of_default(n
     ]
     with pytest.raises(redis.exceptions.NoPermissionError):
         new.ask("FLUSHALL", None)
-
-
-def test_a_disabled_command_below_level_7_is_reported(nodes):
-    first, second, _ = nodes
-    assert first.start("", "--cluster-feature-level-max", "6").ask("PING", None)
-    second.start('rename-command DEL ""', "--join", first.address).logs("refuses all scripts")
