@@ -8,16 +8,12 @@ from respraft.proxy import wire
 from respraft.proxy.checkpoint import Checkpoint
 from respraft.proxy.kept import KeptBytes
 from respraft.proxy.link import Link
-from respraft.proxy.older_nodes import HARMLESS_BYTES_MAX, is_harmless
 from respraft.proxy.order import GIVEN_UP_S, GRACE_S, NO_WAIT, QUEUE_S, Departure, Order
 from respraft.proxy.probe import Node
 from respraft.proxy.wire import Placed
 
 RESET_S: Final = 0.01
 """A closed socket on this host answers a reply with a reset well within this time."""
-
-UNHEARD_S: Final = 1.0
-"""A node of 0.6.0 does not tell whether a command dwells. So much silence counts as that."""
 
 
 class ClientOrdering:
@@ -89,9 +85,6 @@ class ClientOrdering:
         order.held[self] = None
         if link is None or kept.sent >= min(kept.end, link.granted):
             return True
-        if not link.node.version and not self.held_mark:
-            is_short = kept.start == kept.sent and kept.end - kept.sent <= HARMLESS_BYTES_MAX
-            return is_short and is_harmless(kept.unsent())
         if not self.held_mark:
             link.send(wire.HOLD)
         elif self.held_mark != self.mark and kept.start < kept.sent:
@@ -101,6 +94,7 @@ class ClientOrdering:
 
     @property
     def waits(self) -> bool:
+        """Until the first frame of its link, all unanswered bytes count as a write."""
         link = self._link
         return link is not None and (link.waits if link.process else self._kept.start < self._kept.end)
 
@@ -226,7 +220,9 @@ class ClientOrdering:
             return self._may_read(now_s)
         if link is None or not has_node:
             return not (self.has_given_up and self.stuck_s(now_s) >= GIVEN_UP_S)
-        return not self._is_overdue(now_s) or self._yield(link, now_s)
+        if self._is_overdue(now_s):
+            self._yield(link)
+        return True
 
     def _may_read(self, now_s: float) -> bool:
         """Tell whether it may still prove to read. Then one of the next looks decides."""
@@ -242,7 +238,7 @@ class ClientOrdering:
     def _is_in_long_queue(self, link: Link, now_s: float) -> bool:
         order, departure = self._order, self.departure
         is_awaited = departure is not None and departure.number <= order.awaited_by_staying
-        has_steps = link.has_steps or not link.process
+        has_steps = link.has_steps or not link.process  # Before its first frame, it may have some.
         return is_awaited and has_steps and self in order.held and now_s - self._queued_s >= QUEUE_S
 
     def _leave_queue(self, now_s: float) -> None:
@@ -252,18 +248,11 @@ class ClientOrdering:
             self.mark, self.held_mark = NO_WAIT, min(self.held_mark, NO_WAIT)
             self.release()
 
-    def _yield(self, link: Link, now_s: float) -> bool:
-        """Let the present step be the last one. Return False if only a close can ensure that."""
-        if link.process:
-            if not link.has_yielded:
-                link.has_yielded = True
-                link.send(wire.YIELD)
-            return True
-        dwells = (
-            link.dwells if link.node.is_upgraded else now_s - max(self._turn_s, link.heard_s) >= UNHEARD_S
-        )
-        has_stepped = self._checkpoint.answered_s >= self._turn_s + GRACE_S
-        return not (dwells or has_stepped) or self._may_read(now_s)
+    def _yield(self, link: Link) -> None:
+        """Let the present step be the last one. A link can be told so after its first frame."""
+        if link.process and not link.has_yielded:
+            link.has_yielded = True
+            link.send(wire.YIELD)
 
     # -- Fences --------------------------------------------------------------------------------------
 

@@ -35,12 +35,10 @@ def first_choice(nodes: Sequence[Node]) -> Choice:
 def next_choice(own: int, leaderless_s: float, nodes: Sequence[Node]) -> Choice:
     """Choose for a proxy that has used the cluster `own`. Its nodes have told of no leader for some time."""
     doubt = ""
-    is_reached = any(_leads_to(own, node) for node in nodes)
     for address, status in _offers(nodes):
         if status.history == own:
             continue
-        # A node of 0.6.0 does not tell whether it was restored or has lost its disk.
-        may_follow = not is_reached if status.ancestors is None else own in status.ancestors
+        may_follow = own in status.ancestors
         is_everywhere = all(_leads_to(status.history, node) for node in nodes)
         if may_follow and (leaderless_s >= LEADERLESS_S or is_everywhere):
             return Choice(status.history)
@@ -64,12 +62,12 @@ def _doubt_at_start(address: str, status: Status, nodes: Sequence[Node]) -> str:
         other = node.status
         if other is None or other.history in (0, status.history) or other.is_lone_founder:
             continue
-        if other.history in (status.ancestors or ()):
+        if other.history in status.ancestors:
             is_clear = not other.leader
         else:
             # The other cluster may have lost the disks at most addresses. A login hides its members.
             is_stranger = bool(other.members) and address not in other.members
-            is_clear = has_most and is_stranger and status.history not in (other.ancestors or ())
+            is_clear = has_most and is_stranger and status.history not in other.ancestors
         if not is_clear:
             return (
                 f"{address} and {node.address} belong to different clusters. Stop the wrong one, or restart "

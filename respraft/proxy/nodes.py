@@ -7,7 +7,7 @@ from typing import Final
 
 from respraft.proxy.environment import ProxyEnvironment
 from respraft.proxy.histories import first_choice, next_choice
-from respraft.proxy.probe import FIRST_ANSWERS, OLDER_NODE, OVERDUE_S, Health, Node
+from respraft.proxy.probe import FIRST_ANSWERS, GREETING_REFUSED, OVERDUE_S, Health, Node
 from respraft.proxy.wire import Status
 
 NEAR_S: Final = 0.001
@@ -90,7 +90,7 @@ class Nodes:
 
     def _pause_s(self, node: Node, waited_s: float, *, in_trouble: bool, listens: bool) -> float:
         """Thousands of proxies may ask a node, so each hurries only while that helps a client."""
-        if not node.version or node.status is None:  # It tells of no change by itself.
+        if node.status is None:  # It tells of no change by itself.
             return TROUBLE_S if in_trouble or node.links else SLOW_S
         if waited_s < math.inf and (in_trouble or node.links):
             return min(max(OVERDUE_S, waited_s / 8), LISTENING_S)
@@ -271,11 +271,11 @@ class Nodes:
             return ""
         for node in self:
             if node.is_known and node.status is not None and node.status.refusal and node.status.is_ready:
-                return f"{node.address} refuses proxies: {node.status.refusal}"
-            if not self.has_served and node.status is None and node.problem.startswith(OLDER_NODE):
+                return f"{node.address} cannot serve this proxy: {node.status.refusal}"
+            if not self.has_served and node.status is None and node.problem.startswith(GREETING_REFUSED):
                 return (
-                    f"{node.address} does not know proxies, which need feature level 6. Upgrade all nodes to "
-                    "respraft 0.6.0 or later"
+                    f"{node.address} does not know proxies. It may be a Redis. Give the client ports of "
+                    "nodes that run respraft 0.8.0 or later"
                 )
         return ""
 

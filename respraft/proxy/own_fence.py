@@ -2,7 +2,7 @@
 
 The proxy fences the closed connection by resuming it without its bytes. That needs its login.
 
-`order.py` does this below feature level 7, and when no other link carries the fence.
+`order.py` does this when no other link carries the fence.
 """
 
 import asyncio

@@ -6,7 +6,9 @@ import math
 from collections.abc import Callable
 from typing import Any, Final
 
-from respraft.compat import at_level
+import msgspec
+
+from respraft.compat import HOW_TO_RAISE, LIVE_LEVEL_MIN
 from respraft.proxy import wire
 from respraft.proxy.environment import ProxyEnvironment
 from respraft.proxy.stream import Stream
@@ -35,7 +37,8 @@ late, it does so at once, and doubles the pause up to this."""
 FIRST_ANSWERS: Final = 4
 """So many questions follow each other at once, to measure the distance."""
 
-OLDER_NODE: Final = "-ERR Protocol error"
+GREETING_REFUSED: Final = "-ERR Protocol error"
+"""The answer of a server that knows no proxies."""
 
 
 class Health(enum.IntEnum):
@@ -107,17 +110,8 @@ class Node:
         return self.health < Health.USELESS
 
     @property
-    def version(self) -> int:
-        return 0 if self.last_status is None else self.last_status.version
-
-    @property
     def is_quick(self) -> bool:
         return self.last_status is not None and self.last_status.is_quick
-
-    @property
-    def is_upgraded(self) -> bool:
-        """Whether all nodes of its cluster have version 1. A link may lead to another one than the probe."""
-        return self.last_status is not None and at_level(self.last_status.level).serves_default_drivers
 
     @property
     def distance_s(self) -> float:
@@ -180,7 +174,7 @@ class Node:
 
     def on_frames(self, frames: list[tuple[Any, bytes]]) -> None:
         for fields, body in frames:
-            self._take(wire.decode_status(body))
+            self._take(_refused_if_old(wire.decode_status(body)))
             if fields[0] & wire.SERVED:  # Otherwise the node has sent it unasked.
                 took_s = self.heard_s - self._asked_s
                 self.round_trip_s = min(self.round_trip_s, took_s) if self.answers else took_s
@@ -212,3 +206,17 @@ class Node:
         else:
             self.owed_s = math.inf
             self._fail(reason)
+
+
+def _refused_if_old(status: wire.Status) -> wire.Status:
+    """Add a refusal if this proxy cannot use the node.
+
+    Below `LIVE_LEVEL_MIN`, the cluster may have older nodes, and a load balancer may lead a link to one.
+    """
+    if status.version < wire.VERSION_MIN:
+        refusal = "it runs a release before 0.8.0. Upgrade all nodes first, and then the proxy"
+    elif status.level < LIVE_LEVEL_MIN and not status.refusal:
+        refusal = f"the cluster has feature level {status.level}, and needs {LIVE_LEVEL_MIN}. {HOW_TO_RAISE}"
+    else:
+        return status
+    return msgspec.structs.replace(status, refusal=refusal)

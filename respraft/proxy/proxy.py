@@ -40,8 +40,7 @@ _EXPLANATIONS: Final = {
     Cause.TIMEOUT: "no node has served it within --timeout, or within 5 s if it tracks keys. Its last "
     "commands may have run",
     Cause.FRAGILE: "its node has failed during an administrative command, or while it used MONITOR, "
-    "RAFT.WATCH or CLIENT TRACKING with REDIRECT. Below feature level 7, all tracking and keyspace "
-    "notifications count too. The client must connect again",
+    "RAFT.WATCH or CLIENT TRACKING with REDIRECT. The client must connect again",
     Cause.LOGIN: "the next node has refused its login, or the ACL no longer allows what it had set up",
     Cause.EXPIRED: "its record may have expired, so it is unknown whether its last commands have run",
     Cause.REPLY: "its last write has run, but the reply was too large to keep",
@@ -85,7 +84,7 @@ class Proxy:
         self.environment = environment
         self.limits = limits
         self.nodes = Nodes(addresses, environment, self.id, self._review)
-        self.order = Order(environment, self.nodes, limits.timeout_s)
+        self.order = Order(environment, self.nodes)
         self.subscribers = Subscribers()
         self.connections: dict[Connection, None] = {}
         self.unlinked: dict[Connection, None] = {}

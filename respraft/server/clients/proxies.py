@@ -4,7 +4,7 @@ from collections import OrderedDict
 from collections.abc import Callable
 from typing import Final, Protocol
 
-from respraft.compat import HOW_TO_RAISE, at_level
+from respraft.compat import LIVE_LEVEL_MIN
 from respraft.engine.served_machine import ServedMachine
 from respraft.proxy.wire import VERSION, Hello, Status
 from respraft.raft.configuration import Recovery
@@ -105,7 +105,7 @@ class Proxies:
 
     @property
     def takes_links(self) -> bool:
-        return not self._obstacle and self._replica.compat.resumes_connections and not self.is_sharded
+        return not self._obstacle and self._replica.compat.level >= LIVE_LEVEL_MIN and not self.is_sharded
 
     @property
     def has_caught_up(self) -> bool:
@@ -146,19 +146,16 @@ class Proxies:
             version=VERSION,
             level=replica.compat.level,
             term=replica.term,
-            is_quick=self._is_quick(),
+            is_quick=self._has_automatic_timers,
             waits_for_disk=self._waits_for_disk(),
             starts=replica.identity.start_counter,
             recoveries=self._recoveries(),
         )
 
-    def _is_quick(self) -> bool:
-        return self._has_automatic_timers and self._replica.compat.detects_silence
-
     def _waits_for_disk(self) -> bool:
         health = self._replica.health
         is_long = health.waited_ms >= DISK_MS and health.waited_ms * 1000 >= DISK_FACTOR * health.usual_us()
-        return is_long and self._is_quick()
+        return is_long and self._has_automatic_timers
 
     def _note_changes(self) -> None:
         """Let all proxies be told if the status has changed, apart from its revision."""
@@ -266,14 +263,7 @@ class Proxies:
         self._subscriptions.keep_recent(self.newest_revision if is_wanted else None)
 
     def _refusal(self) -> str:
-        if self._obstacle:
-            return self._obstacle
-        if self.is_sharded:
-            return _SHARDED
-        compat, wait = self._replica.compat, self._replica.level_wait
-        if compat.resumes_connections or (wait.active and at_level(wait.level).resumes_connections):
-            return ""
-        return f"the cluster has feature level {compat.level}, and proxies need level 6. {HOW_TO_RAISE}"
+        return self._obstacle or (_SHARDED if self.is_sharded else "")
 
     def _addresses(self) -> list[str]:
         if not self._members and (configuration := self._replica.status().raft.configuration) is not None:

@@ -14,8 +14,8 @@ that has begun is not cut, because drivers resend it whole. Clients of a proxy a
 Redisson polls for the master, and so leaves too late for a hold. It gets an error upon which it retries.
 
 All this happens only if the cluster has clients in Sentinel mode: they ask for the master, or subscribe as
-such drivers do (`server/commands/pubsub.py`). Each wait has a limit, so a lost message or a node of an older
-release costs only this protection.
+such drivers do (`server/commands/pubsub.py`). Each wait has a limit, so a lost message costs only this
+protection.
 """
 
 import asyncio

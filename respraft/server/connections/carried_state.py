@@ -7,7 +7,6 @@ from typing import Final
 
 import msgspec
 
-from respraft.compat import Compat
 from respraft.engine.acl.users import DEFAULT
 from respraft.engine.catalog.definition import ADMIN, Args, Definition
 from respraft.engine.multi import Watched
@@ -23,12 +22,6 @@ from respraft.server.connections.interface import Owner
 
 STATE_BYTES_MAX: Final = 60 << 10
 """A connection with a larger state cannot be resumed."""
-
-WATCHED_BYTES_MAX: Final = 16 << 10
-"""Below level 8: with more in the names of its watched keys, the EXEC of a resumed connection returns nil."""
-
-WATCHED_KEY_BYTES: Final = 20
-"""What each key counts for, besides its name."""
 
 _ONLY_LOOK: Final = frozenset(
     b"CONFIG|GET CLIENT|LIST CLIENT|NO-EVICT MODULE|LIST ACL|GETUSER ACL|LIST ACL|USERS ACL|DRYRUN "
@@ -51,9 +44,9 @@ class State(msgspec.Struct, omit_defaults=True):
     no_touch: bool = False
     reply_mode: ReplyMode = "on"
     watched: list[tuple[Database, bytes, Revision]] = []
-    """As `engine.multi.Watched`, so that the log decides."""
+    """Only read. A proxy of 0.8.0 may still carry this form of `watch_parts` from a time below level 8."""
     watch_parts: list[bytes] = []
-    """The same from level 8 (`carried_watch.py`)."""
+    """The watched keys with their revisions, so that the log decides (`carried_watch.py`)."""
     is_watch_broken: bool = False
     """EXEC returns nil."""
     is_watch_lost: bool = False
@@ -72,7 +65,7 @@ class State(msgspec.Struct, omit_defaults=True):
 decode_state: Final = msgspec.msgpack.Decoder(State).decode
 
 
-def capture(client: ClientView, before: State, password: bytes, position: int, compat: Compat) -> State:
+def capture(client: ClientView, before: State, password: bytes, position: int) -> State:
     """Return the state after a command.
 
     Args:
@@ -80,7 +73,6 @@ def capture(client: ClientView, before: State, password: bytes, position: int, c
         before: The state before it.
         password: Of the last login.
         position: After it.
-        compat: Of the cluster.
     """
     state = State(
         client.authenticated,
@@ -102,25 +94,17 @@ def capture(client: ClientView, before: State, password: bytes, position: int, c
     if client.tracking is not None:
         state.tracking, state.is_caching = _arguments_of(client.tracking), client.tracking.caching
     if client.watch.revisions:
-        _capture_watch(state, client.watch, compat)
+        _capture_watch(state, client.watch)
     return state
 
 
-def _capture_watch(state: State, watch: Watch, compat: Compat) -> None:
+def _capture_watch(state: State, watch: Watch) -> None:
     if watch.changed:
         state.is_watch_broken = True
         return
     if not watch.is_lost:
-        if compat.exact_watch:
-            state.watch_parts = packed(watch) or []
-        elif _fits_unpacked(watch):
-            state.watched = [each[:3] for each in watch.since_watch()]
-    state.is_watch_broken = state.is_watch_lost = not (state.watch_parts or state.watched)
-
-
-def _fits_unpacked(watch: Watch) -> bool:
-    room = WATCHED_BYTES_MAX - WATCHED_KEY_BYTES * len(watch.revisions)
-    return room >= 0 and sum(len(key) for _, key in watch.revisions) <= room
+        state.watch_parts = packed(watch) or []
+    state.is_watch_broken = state.is_watch_lost = not state.watch_parts
 
 
 def _arguments_of(tracking: Tracking) -> Args:

@@ -60,7 +60,7 @@ class Continuity:
         """Add the changes to a new checkpoint."""
         server, link = self._server, self._link
         password = server.accounts.passwords[client]
-        state = capture(client, self.state, password, link.answered, server.compat)
+        state = capture(client, self.state, password, link.answered)
         if state != self.state:
             self._carry(state)
             if client.authenticated:
@@ -71,11 +71,9 @@ class Continuity:
         self._is_bound = client in server.monitors or client in server.pubsub.change_feed
         tracking = client.tracking
         self.caches = tracking is not None and client.protocol == RESP3
-        can_track_elsewhere = link.hello.version > 0 and server.compat.serves_default_drivers
         gets_redirected = client in server.subscriptions.channels.by_name.get(CHANNEL, ())
-        if gets_redirected or (tracking is not None and (tracking.redirect or not can_track_elsewhere)):
+        if gets_redirected or (tracking is not None and tracking.redirect):
             self._is_bound = self.caches = True
-            self.may_have_changed |= not can_track_elsewhere  # The level may rise.
         if self.names:
             link.news().names += self.names
             self.names.clear()

@@ -190,7 +190,7 @@ class Resumption:
         """Add a command to the open transaction. Tell whether it has the reply that the client has got."""
         server, client = self._server, self._client
         if client.transaction is None and (self.is_last or not repeat(server, client, [b"MULTI"])):
-            self.is_last, client.transaction = True, Transaction(client.database, allows_long=True)
+            self.is_last, client.transaction = True, Transaction(client.database)
         assert client.transaction is not None, "MULTI has succeeded"
         if self._state.has_multi_failed:
             client.transaction.fail()

@@ -6,7 +6,7 @@ import pytest
 
 from tests.integration.ports import LOOPBACK
 from tests.integration.proxy.harness import ProxyProcess, addresses_of
-from tests.integration.proxy.stage import CLOSED, ask
+from tests.integration.proxy.stage import ask
 from tests.integration.wire import Connection
 
 
@@ -44,15 +44,3 @@ def test_each_event_comes_once_through_a_kill_a_stop_and_a_hang(make_cluster, li
                 assert subscriber.read()[-2:] == [channel, key]
             (cluster.resume if fail == cluster.pause else cluster.start)(node_id)
         assert ask(subscriber, "PING") == [[b"pong", b""]]
-
-
-def test_the_subscriber_is_closed_below_level_7(make_cluster):
-    cluster = make_cluster(settings={"cluster": {"feature_level_max": 6}}).start()
-    with (
-        ProxyProcess(addresses_of(cluster)) as proxy,
-        socket.create_connection((LOOPBACK, proxy.wait_usable(3).port), 60) as tcp,
-    ):
-        subscriber = Connection(tcp)
-        ask(subscriber, "SUBSCRIBE __keyevent@0__:expired")
-        cluster.kill(node_of_subscriber(cluster))
-        assert subscriber.read() == CLOSED

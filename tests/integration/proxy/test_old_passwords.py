@@ -38,6 +38,7 @@ def pose(at, connection, *commands, epoch=1, answered=1, password=b"secret", **s
         answered,
         state,
         None,
+        version=wire.VERSION,
     )
     stream = at.socket(at.cluster.nodes[1].client_port)
     stream.sendall(wire.GREETING + _to_node(wire.HELLO, wire.encode(hello), status.revision))

@@ -16,13 +16,13 @@ import trustme
 from respraft.cli import health
 from respraft.monitoring.proxy_metrics import FIGURES
 from respraft.net.listener import bound_sockets
+from respraft.proxy import wire
 from tests.integration.certificates import Files
 from tests.integration.cluster import PATIENT, REPOSITORY, STOP_TIMEOUT_S, Cluster, ClusterFactory, merged
 from tests.integration.commands import refused, respraft
 from tests.integration.eventually import eventually
 from tests.integration.ports import LOOPBACK, free_ports
 from tests.integration.proxy.harness import ProxyProcess, addresses_of
-from tests.integration.releases import COMMITS, code_of, open_cluster
 
 
 @pytest.fixture(scope="module")
@@ -237,14 +237,6 @@ def test_shard_enable_warns_of_a_proxy_which_is_then_refused(make_cluster: Clust
             assert b"sharded" in until_closed(client)
 
 
-def test_an_old_release_and_a_low_level_are_refused(make_cluster: ClusterFactory, tmp_path: Path) -> None:
-    held = make_cluster(nodes=1, settings={"cluster": {"feature_level_max": 5}})
-    with open_cluster(tmp_path / "old", code_of(COMMITS["0.5.0"], tmp_path)) as old, ExitStack() as stack:
-        for proxy in [stack.enter_context(ProxyProcess(addresses_of(each.start()))) for each in (old, held)]:
-            assert proxy.process.wait(STOP_TIMEOUT_S) == 2
-            assert "level 6" in proxy.log().splitlines()[-1]
-
-
 def test_with_tls_it_moves_to_a_learned_member_that_has_the_given_name(
     make_cluster: ClusterFactory, tmp_path: Path
 ) -> None:
@@ -305,3 +297,25 @@ def test_it_uses_renewed_files_and_ignores_damaged_ones(
         logged(proxy, "the old ones stay in use")
         with proxy.client() as client:
             assert client.ping()
+
+
+@pytest.mark.parametrize("version", [0, 1], ids=["0.6.0", "0.7.0"])
+def test_a_node_refuses_an_old_proxy_with_the_remedy(node: Cluster, version: int) -> None:
+    hello = wire.Hello(bytes(16), bytes(16), 1, 0, True, False, False, 0, 0, 0, b"", None, version=version)
+    frames = (wire.HELLO, wire.encode(hello)), (wire.DATA, b"SET by-old-proxy 1\r\n")
+    data = b"".join(wire.TO_NODE.pack(kind, len(body), 0, 0, 0) + body for kind, body in frames)
+    with socket.create_connection((LOOPBACK, node.nodes[1].client_port), STOP_TIMEOUT_S) as link:
+        link.sendall(wire.GREETING + data)
+        assert link.recv(300).startswith(b"-ERR the proxy runs a release before 0.8.0. Upgrade it")
+    eventually(lambda: "before 0.8.0. Upgrade it" in node.log_text(1))
+    with node.client(1) as client:
+        assert client.get("by-old-proxy") is None
+
+
+def test_it_exits_if_its_address_is_a_redis() -> None:
+    with socket.create_server((LOOPBACK, 0)) as server:
+        server.settimeout(STOP_TIMEOUT_S)
+        with ProxyProcess([f"{LOOPBACK}:{server.getsockname()[1]}"]) as proxy, server.accept()[0] as probe:
+            probe.sendall(b"-ERR Protocol error: invalid multibulk length\r\n")
+            assert proxy.process.wait(STOP_TIMEOUT_S) == 2
+            assert "does not know proxies. It may be a Redis" in proxy.log().splitlines()[-1]

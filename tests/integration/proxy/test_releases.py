@@ -1,24 +1,22 @@
-"""Proxies and nodes of earlier releases work with those of this release."""
+"""Proxies and nodes of the release before work with those of this one. Older ones are refused."""
 
 import random
 import socket
 import threading
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, contextmanager
 from functools import partial
 
 import pytest
 
-from respraft.compat import FEATURE_LEVEL
+from respraft.compat import FEATURE_LEVEL, LIVE_LEVEL_MIN
 from tests.chaos.endurance.unsharded import pass_jobs
 from tests.integration.cluster import REPOSITORY
 from tests.integration.commands import address, done
 from tests.integration.eventually import eventually
 from tests.integration.ports import LOOPBACK
-from tests.integration.proxy import stage
 from tests.integration.proxy.harness import ProxyProcess, addresses_of
-from tests.integration.proxy.switchboard import BEFORE, Switchboard
 from tests.integration.releases import COMMITS, code_of, contents
 from tests.integration.wire import Connection
 
@@ -61,15 +59,9 @@ def ask(connection, command):
     return connection.read()
 
 
-def node_of(connection, cluster):
-    info = ask(connection, "INFO server")
-    return next(each for each, node in cluster.nodes.items() if b"tcp_port:%d\r" % node.client_port in info)
-
-
-@pytest.mark.parametrize("release", ["0.6.0", "0.7.0"])
 @pytest.mark.parametrize("is_proxy_old", [True, False])
-def test_departures_and_a_failover_between_releases(make_cluster, tmp_path, release, is_proxy_old):
-    old = code_of(COMMITS[release], tmp_path)
+def test_departures_and_a_failover_between_releases(make_cluster, tmp_path, is_proxy_old):
+    old = code_of(COMMITS["0.8.0"], tmp_path)
     cluster = make_cluster(automatic_timers=True)
     for node in () if is_proxy_old else cluster.nodes.values():
         node.code = old
@@ -85,82 +77,9 @@ def test_departures_and_a_failover_between_releases(make_cluster, tmp_path, rele
         for number in range(20):
             send_and_close(b"RPUSH all %d\r\n" % number)
         eventually(lambda: client.llen("all") == 20)
-        if not is_proxy_old:
-            assert client.lrange("all", 0, -1) == [b"%d" % number for number in range(20)]
-            with ThreadPoolExecutor(4) as threads, writing(proxy, "flood"):
-                list(threads.map(send_and_close, [b"INCR flood\r\n"] * 500))
-            assert client.incr("flood") == 501
-            send_and_close(b"INCR n\r\nSELECT 0\r\n" * 2500)
-            ran = client.incrby("n", 0)
-            eventually(lambda: proxy.metrics()["clients"] == 1)
-            assert int(client.get("n")) == ran < 2500
+        assert client.lrange("all", 0, -1) == [b"%d" % number for number in range(20)]
         with writing(proxy, "kill"):
             cluster.kill(proxy.node_in_use(cluster))
-    assert not [each for each in cluster.nodes if "Traceback" in cluster.log_text(each)]
-
-
-@pytest.mark.parametrize(
-    ("is_proxy_old", "old_nodes"),
-    [(True, ()), (False, (1, 2, 3)), (False, (1,))],
-    ids=["old proxy", "old nodes", "one old node"],
-)
-def test_only_a_tracking_client_notices_a_kill_or_a_hang(make_cluster, tmp_path, is_proxy_old, old_nodes):
-    old = code_of(COMMITS["0.6.0"], tmp_path)
-    cluster = make_cluster(automatic_timers=True)
-    for node_id in old_nodes:
-        cluster.nodes[node_id].code = old
-    addresses = addresses_of(cluster.start())
-    with (
-        ProxyProcess(addresses, "--timeout", 90, code=old if is_proxy_old else REPOSITORY) as proxy,
-        ExitStack() as stack,
-    ):
-
-        def connect():
-            return Connection(stack.enter_context(socket.create_connection((LOOPBACK, proxy.port))))
-
-        proxy.wait_usable(3)
-        client, blocked, subscriber, idle = (connect() for _ in range(4))
-        assert ask(subscriber, "SUBSCRIBE faults") == [b"subscribe", b"faults", 1]
-        assert ask(idle, "CLIENT SETNAME idle") == b"OK"
-        for fail, heal in ((cluster.kill, cluster.start), (cluster.pause, cluster.resume)):
-            name = fail.__name__
-            proxy.wait_usable(3)
-            blocked.send("BLPOP jobs 0")
-            tracking = connect()
-            assert ask(tracking, "HELLO 3")[b"proto"] == 3
-            assert [ask(tracking, "CLIENT TRACKING ON"), ask(tracking, "GET cached")] == [b"OK", None]
-            node_id = node_of(tracking, cluster)
-            with writing(proxy, name):
-                fail(node_id)
-                assert isinstance(ask(client, f"PUBLISH faults {name}"), int)
-                assert ask(client, f"RPUSH jobs {name}") == 1
-            assert subscriber.read() == [b"message", b"faults", name.encode()]
-            assert blocked.read() == [b"jobs", name.encode()]
-            while (reply := tracking.read()) != "the connection is closed":
-                assert reply == [b"invalidate", None]
-            heal(node_id)
-        assert ask(subscriber, "PING") == [b"pong", b""]
-        assert [ask(idle, "CLIENT GETNAME"), ask(idle, "LLEN jobs")] == [b"idle", 0]
-        assert "closed a connection (not_resumable)" in proxy.log()
-
-
-def test_a_transaction_passes_between_nodes_of_0_7_0_and_new_ones(make_cluster, tmp_path):
-    cluster = make_cluster()
-    cluster.nodes[2].code = old = code_of(COMMITS["0.7.0"], tmp_path)
-    ports = [node.client_port for node in cluster.start().nodes.values()]
-    with (
-        closing(Switchboard(ports)) as board,
-        ProxyProcess([board.address], code=old) as proxy,
-        ExitStack() as stack,
-    ):
-        at = stage.Setup(cluster, board, proxy, stack)
-        eventually(lambda: all(cluster.status(each)["feature_level"] == 7 for each in cluster.nodes))
-        board.cuts, client = BEFORE, at.connect()
-        for count in range(1, 7):
-            *_, [asked, counted] = stage.ask(client, f"WATCH k{count} n | MULTI | TIME | INCR n | EXEC")
-            assert (len(asked), counted) == (2, count)
-            assert stage.ask(client, "WATCH gone | SET gone 1 | DEL gone | MULTI | INCR n | EXEC")[-1] is None
-        assert len(board.lost) > 6
     assert not [each for each in cluster.nodes if "Traceback" in cluster.log_text(each)]
 
 
@@ -189,8 +108,8 @@ def test_a_held_upgrade_and_its_way_back_lose_and_double_nothing_through_both_pr
             cluster.kill(node_id)
             start(node_id)
 
-    old = code_of(COMMITS["0.7.0"], tmp_path)
-    cluster = make_cluster(automatic_timers=True, settings={"cluster": {"feature_level_max": 7}})
+    old = code_of(COMMITS["0.8.0"], tmp_path)
+    cluster = make_cluster(automatic_timers=True, settings={"cluster": {"feature_level_max": LIVE_LEVEL_MIN}})
     for node in cluster.nodes.values():
         node.code = old
     addresses, over, counts = addresses_of(cluster.start()), threading.Event(), [Counter(), Counter()]
@@ -206,7 +125,7 @@ def test_a_held_upgrade_and_its_way_back_lose_and_double_nothing_through_both_pr
         roll(REPOSITORY, 1, 2)
         kill_nodes_in_use()
         roll(REPOSITORY, 3)
-        assert [cluster.status(each)["feature_level"] for each in cluster.nodes] == [7, 7, 7]
+        assert [cluster.status(each)["feature_level"] for each in cluster.nodes] == [LIVE_LEVEL_MIN] * 3
         roll(old, 1, 2, 3)
         roll(REPOSITORY, 1, 2, 3)
         assert f"level is {FEATURE_LEVEL}" in done("member", "confirm-upgrade", address(cluster, 1))

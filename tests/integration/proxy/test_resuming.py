@@ -6,6 +6,7 @@ import socket
 import time
 from contextlib import closing
 
+import msgspec
 import pytest
 
 from respraft.engine.ledger import REPLY_BYTES_MAX
@@ -286,6 +287,7 @@ def hung_link(at, commands):
     probe.sendall(wire.GREETING + frame(wire.PROBE, bytes(16)))
     history = wire.decode_status(probe.recv(1000)[wire.TO_PROXY.size :]).history
     hello = wire.Hello(bytes(16), b"%16d" % link.fileno(), 1, history, True, False, False, 0, 0, 0, b"", None)
+    hello = msgspec.structs.replace(hello, version=wire.VERSION)
     link.sendall(wire.GREETING + frame(wire.HELLO, wire.encode(hello)) + frame(wire.DATA, commands))
     return link
 

@@ -6,6 +6,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from respraft.compat import LIVE_LEVEL_MIN
 from respraft.proxy import wire
 from respraft.proxy.environment import Limits
 from respraft.proxy.failover import BUSY_S, HEAVY_BYTES
@@ -63,7 +64,8 @@ class Transport:
             "history": 7,
             "leader": 1,
             "is_ready": True,
-            "ancestors": (),
+            "version": wire.VERSION,
+            "level": LIVE_LEVEL_MIN,
         }
         fields |= {"members": list(map(str, network.fields)), **network.fields[self._node]}
         body = wire.encode(wire.Status(is_open=True, refusal="", **fields))
@@ -208,15 +210,6 @@ def test_it_follows_a_successor_only_without_a_leader_and_never_goes_back():
     assert network.used_after(60) is None
 
 
-def test_it_follows_nodes_of_0_6_0_only_if_no_member_of_its_cluster_answers():
-    network = three()
-    network.used_after(1)
-    network.fields = {1: {"history": 8, "ancestors": None}, 2: LEADERLESS, 3: LEADERLESS}
-    assert network.used_after(60) is None
-    network.round_trips_s |= {2: 1000, 3: 1000}
-    assert network.used_after(3) == 1
-
-
 @pytest.mark.parametrize(("given", "used"), [(("1",), 1), (("1", "2"), None), (("1", "2", "3"), None)])
 def test_it_starts_with_a_lone_founder_only_at_most_of_its_given_addresses(given, used):
     network = three(given)
@@ -239,3 +232,29 @@ def test_most_addresses_decide_at_its_start_only_if_the_other_cluster_does_not_l
     network.round_trips_s[3] = 0.00001
     network.fields = {1: {"history": 8}, 2: {"history": 8}, 3: {**LEADERLESS, "members": members}}
     assert network.used_after(60) == used
+
+
+@pytest.mark.parametrize(
+    ("fields", "remedy"),
+    [
+        ({"version": 0, "level": 0}, "before 0.8.0. Upgrade all nodes"),
+        ({"version": 1, "level": 7}, "before 0.8.0. Upgrade all nodes"),
+        ({"level": 7}, "confirm-upgrade"),
+    ],
+    ids=["0.6.0", "0.7.0", "0.8.0 at level 7"],
+)
+def test_it_refuses_an_old_node_with_the_remedy_until_that_is_upgraded(fields, remedy):
+    network = Network(0.0001)
+    network.fields[1] = fields
+    assert network.used_after(10) is None
+    assert remedy in network.proxy.nodes.refusal
+    network.fields[1] = {}
+    assert (network.used_after(10), network.proxy.nodes.refusal) == (1, "")
+
+
+def test_it_waits_for_a_node_that_has_not_raised_its_level_yet():
+    network = Network(0.0001)
+    network.fields[1] = {"level": 1, **LEADERLESS}
+    assert (network.used_after(10), network.proxy.nodes.refusal) == (None, "")
+    network.fields[1] = {}
+    assert network.used_after(10) == 1

@@ -7,13 +7,12 @@ import pytest
 
 from respraft.proxy import wire
 from respraft.proxy.nodes import IDLE_S, RETURN_S
-from respraft.proxy.older_nodes import is_harmless
 from respraft.proxy.probe import SILENCE_S
 from respraft.proxy.proxy import IDLE_MOVES_MAX
 from respraft.proxy.wire import Cause
 from tests.unit.proxy.test_choice import Network, Transport
 
-CURRENT = {"version": wire.VERSION, "level": 7, "term": 1, "is_quick": True, "starts": 1}
+CURRENT = {"term": 1, "is_quick": True, "starts": 1}
 
 
 class Cluster(Network):
@@ -195,16 +194,15 @@ def test_an_idle_connection_gets_the_last_revision_of_its_silent_node():
     assert wire.TO_NODE.unpack_from(cluster.sent[-1])[::3] == (wire.DATA, 77)
 
 
-@pytest.mark.parametrize(("level", "releases"), [(6, 1), (7, 0)])
-def test_a_hold_without_a_fence_ends_at_the_timeout_only_below_level_7(level, releases):
-    cluster = Cluster(level=level)
+def test_a_hold_without_a_fence_outlasts_the_timeout():
+    cluster = Cluster()
     gone, later = cluster.client(b"SET k old\r\n"), cluster.client()
     cluster.unreachable |= {1, 2, 3}
     gone.close(Cause.LOGIN)
     cluster.used_after(cluster.proxy.limits.timeout_s - 1)
     later.data_received(b"SET k new\r\n")
     cluster.used_after(2)
-    assert [cluster.kinds()[kind] for kind in (wire.HOLD, wire.RELEASE)] == [1, releases]
+    assert [cluster.kinds()[kind] for kind in (wire.HOLD, wire.RELEASE)] == [1, 0]
 
 
 def test_clients_that_give_up_behind_a_fence_need_none():
@@ -239,8 +237,3 @@ def test_a_subscriber_waits_until_the_probes_of_the_other_nodes_have_dialled_aga
     while not all(node.is_usable for node in cluster.proxy.nodes):
         assert not failover.lacks_messages(lacking, cluster.now_s())
         cluster.used_after(0.1)
-
-
-def test_only_whole_harmless_commands_pass_a_hold_towards_0_6_0():
-    assert is_harmless(b"auth pw\r\n*1\r\n$4\r\nPING\r\nscript kill\r\n")
-    assert not any(map(is_harmless, [b"PING\r\nSET k v\r\n", b"SCRIPT FLUSH\r\n", b"PING\r\nSE", b"*x\r\n"]))
