@@ -1,7 +1,7 @@
 """Gives connections the bytes, closes and resets of their clients in the order in which they were read.
 
 An event loop passes on bytes at once, but a reset only through `call_soon`. A driver that resets one
-connection and then writes on another would seem to have written first, and `order.py` would not hold that
+connection and then writes on another would seem to have written first, and `order.py` would not detain that
 write. So bytes and closes take the same detour.
 
 The first delivery after any read also looks for the closes that the loop has not read yet.

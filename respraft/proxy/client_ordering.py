@@ -29,12 +29,12 @@ class ClientOrdering:
         """`send` asks `may_send` again."""
         self.mark = 0
         """`Order.mark` of the client's last bytes, until those departures are settled."""
-        self.held_mark = 0
-        """The node holds the writes of the link for this mark."""
+        self.detained_mark = 0
+        """The node detains the writes of the link for this mark."""
         self.exposed = 0
-        """Some node may have had the bytes up to this offset without a hold."""
+        """Some node may have had the bytes up to this offset without a detention."""
         self.departure: Departure | None = None
-        """It holds others."""
+        """It detains others."""
         self.has_left = self.has_given_up = False
         self.replied_s = math.inf
         """When the first byte was written after it had left."""
@@ -48,13 +48,13 @@ class ClientOrdering:
         self._fences: dict[Departure, bytes] = {}  # Those that the link carries.
         self._is_paused = self._is_gone = self._reads = False
         self._left_s = 0.0
-        self._queued_s = self._turn_s = 0.0  # Since when it has a working node, and is not held either.
+        self._queued_s = self._turn_s = 0.0  # Since when it has a working node, and is not detained either.
 
     def use(self, link: Link | None) -> None:
         old = self._link
         if old is not None and (old.has_more or old.placed >= Placed.PAUSED):
             self.exposed = 0
-        self._link, self.held_mark, self._fences = link, 0, {}
+        self._link, self.detained_mark, self._fences = link, 0, {}
         if self.departure is not None:
             self._order.place(self.departure, b"")
 
@@ -62,34 +62,34 @@ class ClientOrdering:
         """Return for how long the next command has been waiting. There is one."""
         return now_s - max(self._kept.arrivals_s()[0], self._checkpoint.answered_s)
 
-    # -- 1: Later writes are held --------------------------------------------------------------------
+    # -- 1: Later writes are detained ----------------------------------------------------------------
 
     def arrived(self) -> None:
         """Note new bytes of the client."""
         self.mark = self._order.mark if self.departure is None else self.departure.number - 1
 
     def may_send(self) -> bool:
-        """Let the node hold the writes of marked bytes, or release them. Tell whether bytes may leave."""
+        """Let the node detain the writes of marked bytes, or release them. Tell whether bytes may leave."""
         order, kept, link = self._order, self._kept, self._link
         process = b"" if link is None else link.process
-        if link is not None and self.held_mark and order.lets_pass(self.held_mark, process):
-            self.held_mark, self.exposed, link.waits = 0, max(self.exposed, kept.sent), False
+        if link is not None and self.detained_mark and order.lets_pass(self.detained_mark, process):
+            self.detained_mark, self.exposed, link.waits = 0, max(self.exposed, kept.sent), False
             link.send(wire.RELEASE)
             if self.departure is not None and process and (ids := order.followers(self.departure, process)):
                 link.send(wire.FOLLOW, wire.encode(ids))
-        if not self.held_mark and order.lets_pass(self.mark, process):
+        if not self.detained_mark and order.lets_pass(self.mark, process):
             if order.is_settled(self.mark):  # Otherwise it counts on the next node.
                 self.mark = 0
-            order.held.pop(self, None)
+            order.detained.pop(self, None)
             return True
-        order.held[self] = None
+        order.detained[self] = None
         if link is None or kept.sent >= min(kept.end, link.granted):
             return True
-        if not self.held_mark:
-            link.send(wire.HOLD)
-        elif self.held_mark != self.mark and kept.start < kept.sent:
-            return False  # Otherwise each new departure would hold its earlier writes too.
-        self.held_mark = self.mark
+        if not self.detained_mark:
+            link.send(wire.DETAIN)
+        elif self.detained_mark != self.mark and kept.start < kept.sent:
+            return False  # Otherwise each new departure would detain its earlier writes too.
+        self.detained_mark = self.mark
         return True
 
     @property
@@ -104,7 +104,7 @@ class ClientOrdering:
 
     def follow(self, process: bytes) -> bytes:
         link = self._link
-        if link is None or link.process != process or not (link.has_sent_end and self.held_mark):
+        if link is None or link.process != process or not (link.has_sent_end and self.detained_mark):
             return b""
         self.exposed = self._kept.sent
         return self._id
@@ -143,7 +143,7 @@ class ClientOrdering:
 
     def take(self, link: Link, news: wire.News) -> None:
         link.process = news.process or link.process
-        link.waits |= news.waits and self.held_mark > 0
+        link.waits |= news.waits and self.detained_mark > 0
         link.has_steps |= news.has_steps
         link.has_more |= news.has_more
         if news.placed:
@@ -206,7 +206,7 @@ class ClientOrdering:
         has_node = link is not None and (not link.is_read or (link.frames > 0 and _has_leader(link.node)))
         if not has_node:
             self._queued_s = now_s
-        if not has_node or self in self._order.held:
+        if not has_node or self in self._order.detained:
             self._turn_s = now_s
         if link is not None and self._is_in_long_queue(link, now_s):
             self._leave_queue(now_s)
@@ -239,13 +239,13 @@ class ClientOrdering:
         order, departure = self._order, self.departure
         is_awaited = departure is not None and departure.number <= order.awaited_by_staying
         has_steps = link.has_steps or not link.process  # Before its first frame, it may have some.
-        return is_awaited and has_steps and self in order.held and now_s - self._queued_s >= QUEUE_S
+        return is_awaited and has_steps and self in order.detained and now_s - self._queued_s >= QUEUE_S
 
     def _leave_queue(self, now_s: float) -> None:
         if self._reads:
             self._stay()
         elif not self._may_read(now_s):
-            self.mark, self.held_mark = NO_WAIT, min(self.held_mark, NO_WAIT)
+            self.mark, self.detained_mark = NO_WAIT, min(self.detained_mark, NO_WAIT)
             self.release()
 
     def _yield(self, link: Link) -> None:
@@ -260,7 +260,7 @@ class ClientOrdering:
         link = self._link
         if link is None or self._fences or not (link.is_logged_in and link.is_read):
             return
-        if self.held_mark or _has_leader(link.node):
+        if self.detained_mark or _has_leader(link.node):
             self._fences = self._order.take_fences()
             if self._fences:
                 link.send(wire.FENCE, wire.encode(list(self._fences.values())))
@@ -268,7 +268,7 @@ class ClientOrdering:
     def end(self, next_hello: Callable[[], wire.Hello]) -> None:
         """Note that the connection is closed. It is fenced if a write may still run."""
         order, self._send, self._provoke_reset = self._order, None, None
-        order.held.pop(self, None)
+        order.detained.pop(self, None)
         if self.exposed > self._kept.start:
             order.fence(self.departure or order.depart(self), next_hello(), self._checkpoint.seen)
         else:

@@ -1,4 +1,4 @@
-"""Tells whether a transfer of leadership holds writes for clients in Sentinel mode."""
+"""Tells whether a transfer of leadership embargoes writes for clients in Sentinel mode."""
 
 import socket
 import time
@@ -14,9 +14,9 @@ from tests.integration.ports import LOOPBACK
 
 class Transfer(NamedTuple):
     was_long: bool
-    """Whether a write waited for as long as a hold takes. On a busy host, that happens without one too."""
+    """Whether a write waited for as long as an embargo takes. On a busy host, that happens without one too."""
     key: str
-    """A client has incremented it just after the announcement, and closed. A hold drops that write."""
+    """A client has incremented it just after the announcement, and closed. An embargo drops that write."""
 
 
 def connect_to(port: int) -> wire.Connection:

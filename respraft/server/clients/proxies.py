@@ -208,7 +208,7 @@ class Proxies:
                 earlier.forsake()
 
     def release_in_turn(self, connections: list[bytes]) -> None:
-        """End the holds of these links, up to the first one that is not placed then (`wire.FOLLOW`)."""
+        """Release these links, up to the first one that is not placed then (`wire.FOLLOW`)."""
         for each in connections:
             if each not in self._newest or not self._newest[each][1].follow():
                 break

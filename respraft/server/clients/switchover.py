@@ -4,14 +4,14 @@ A driver that hears of another master closes its connections, and sends the unan
 old leader is healthy, and would complete the first copies. So no node names the new master before the old one
 has answered what it has begun:
 
-    old leader:  transfer ──> holds new writes, answers the begun ones ──> holds a little longer ──> goes on
+    old leader:  transfer ──> embargoes new writes, answers the begun ones ──> a little longer ──> goes on
                     │ WAIT                                        │ GO    ^ TOLD
     each node:      └──> SENTINEL and +switch-master wait         └──> announces
 
-The held writes of a client that closes after GO are dropped. Those of the other clients then run. A pipeline
-that has begun is not cut, because drivers resend it whole. Clients of a proxy are not held.
+The embargoed writes of a client that closes after GO are dropped. Those of the other clients then run. A
+pipeline that has begun is not cut, because drivers resend it whole. Clients of a proxy are exempt.
 
-Redisson polls for the master, and so leaves too late for a hold. It gets an error upon which it retries.
+Redisson polls for the master, and so leaves too late for an embargo. It gets an error upon which it retries.
 
 All this happens only if the cluster has clients in Sentinel mode: they ask for the master, or subscribe as
 such drivers do (`server/commands/pubsub.py`). Each wait has a limit, so a lost message costs only this
@@ -117,7 +117,7 @@ class Switchover(BusReceiver):
 
         Args:
             loop: For timers.
-            pause: Holds the writes.
+            pause: Keeps the embargoed writes waiting.
             send: Sends a bus message.
             direct_clients: Returns those that do not come through a proxy.
             is_transferring: Tells whether the outcome of this node's transfer is still open.
@@ -133,7 +133,7 @@ class Switchover(BusReceiver):
         self._direct_clients = direct_clients
         self._is_transferring = is_transferring
         self._leads = leads
-        self._hold_blocked = hold_blocked
+        self._embargo_blocked = hold_blocked
         self._announce = announce
         self._linked: set[NodeId] = set()
         self._heard_s = {_USED: -inf, _POLLED: -inf}  # When any node last had such a client.
@@ -147,9 +147,9 @@ class Switchover(BusReceiver):
         self._steps: Iterator[None] | None = None
         self._is_due = False  # This node has begun a transfer, for which it has not said GO.
         self._untold: set[NodeId] = set()
-        self._holds_since_s = inf
+        self._embargo_since_s = inf
         self._last_id = inf  # Later clients have connected after GO, so they want this very node.
-        self._held: dict[Client, None] = {}
+        self._embargoed: dict[Client, None] = {}
         self._refuses_until_s = -inf
         self._refused: dict[Client, None] = {}
 
@@ -263,30 +263,30 @@ class Switchover(BusReceiver):
             self._keep_looking()
 
     def before_input(self, client: Client) -> None:
-        """Hold or refuse the next writes of a client, unless its new input continues a pipeline."""
+        """Embargo or refuse the next writes of a client, unless its new input continues a pipeline."""
         now_s = self._loop.time()
-        if client in self._held or client in self._refused:
+        if client in self._embargoed or client in self._refused:
             return
         if client.driver.is_redisson and now_s < self._refuses_until_s:
             if _is_between_batches(client):
                 self._refused[client] = None
                 self._pause.single_out(client, _DEMOTED)
-        elif now_s >= self._holds_since_s and client.id <= self._last_id:
+        elif now_s >= self._embargo_since_s and client.id <= self._last_id:
             # A connection that many callers share never rests. Its driver resends single commands.
-            is_shared = now_s >= self._holds_since_s + READING_S and client.has_whole_requests
+            is_shared = now_s >= self._embargo_since_s + READING_S and client.has_whole_requests
             if client.is_at_rest or is_shared:
-                self._held[client] = None
+                self._embargoed[client] = None
                 self._pause.single_out(client, None)
 
     def before_end(self, client: Client) -> None:
         """Run the writes of a client that closes and will not send them again, such as `nc` before GO."""
-        if client in self._held and (self._last_id == inf or client.wants_no_reply):
-            del self._held[client]
+        if client in self._embargoed and (self._last_id == inf or client.wants_no_reply):
+            del self._embargoed[client]
             self._pause.release(client)
 
     def forget(self, client: Client) -> None:
         """Note that a connection has ended."""
-        self._held.pop(client, None)
+        self._embargoed.pop(client, None)
         self._refused.pop(client, None)
 
     def _run(self) -> Iterator[None]:
@@ -299,18 +299,18 @@ class Switchover(BusReceiver):
             self._is_due = self._is_transferring()  # Leadership may have come back, and be leaving again.
             self._untold = set(self._linked)
             self._tell(_GO)
-            if self._holds_since_s < inf:
+            if self._embargo_since_s < inf:
                 yield from self._let_clients_leave()
 
     def _finish_writes(self) -> Iterator[None]:
         time_s = self._loop.time
-        busy_s = self._holds_since_s = time_s()
-        self._hold_blocked(True)
+        busy_s = self._embargo_since_s = time_s()
+        self._embargo_blocked(True)
         if busy_s < self._heard_s[_POLLED] + POLLED_S:
             self._refuses_until_s = busy_s + REFUSE_S
         was_busy = True
         while was_busy or time_s() < busy_s + READING_S:
-            if time_s() >= self._holds_since_s + FINISH_MS / 1000:
+            if time_s() >= self._embargo_since_s + FINISH_MS / 1000:
                 return
             yield
             busy_s = time_s() if was_busy else busy_s
@@ -322,15 +322,15 @@ class Switchover(BusReceiver):
         end_s = time_s() + TOLD_S
         while self._untold and time_s() < end_s:
             yield
-        while self._waits and time_s() < self._holds_since_s + FINISH_MS / 1000:
+        while self._waits and time_s() < self._embargo_since_s + FINISH_MS / 1000:
             yield  # The next transfer may have delayed the announcement.
         end_s = time_s() + HOLD_MS / 1000
         while time_s() < end_s:
             yield
-        held, self._held = self._held, {}
-        self._holds_since_s = self._last_id = inf
-        self._hold_blocked(False)
-        for client in held:
+        embargoed, self._embargoed = self._embargoed, {}
+        self._embargo_since_s = self._last_id = inf
+        self._embargo_blocked(False)
+        for client in embargoed:
             if not client.wants_no_reply:
                 client.drop_if_closed()
             self._pause.release(client)

@@ -55,7 +55,7 @@ from respraft.server.commands.subscribing import CHANGES, SubscriptionChanges
 from respraft.server.commands.views import Ask, LocalReply, NoReply
 from respraft.server.connections.ending import Event
 from respraft.server.connections.interface import Owner, Registry
-from respraft.server.connections.pending import Awaited, HeldBack, Invalidations, Pending, Submitted
+from respraft.server.connections.pending import Awaited, Invalidations, Pending, PutBack, Submitted
 from respraft.server.connections.pipeline import RequestQueue, encode_with
 from respraft.server.connections.socket import ClientSocket
 
@@ -663,7 +663,7 @@ class ClientConnection(ClientSocket):
             moved = self._wait_for_move()
             if moved is None:
                 return self._conclude(definition)
-            self._await(moved, HeldBack([args]))
+            self._await(moved, PutBack([args]))
             return None
         self._hold.since_ms = None
         if isinstance(definition, ReplyError):
@@ -702,7 +702,7 @@ class ClientConnection(ClientSocket):
         reached = self._changes.wait(args, self._queue.commands)
         if reached is not None:
             self._may_wait = False
-            self._await(reached, HeldBack([args]))
+            self._await(reached, PutBack([args]))
         return reached is not None
 
     def _wait_for_move(self) -> Deferred | None:
@@ -741,7 +741,7 @@ class ClientConnection(ClientSocket):
             self.tracking.caching = False
         return b"" if isinstance(reply, NoReply) else self._encode([reply]) + self._release_messages()
 
-    def _await(self, reply: Deferred, pending: Awaited | HeldBack) -> None:
+    def _await(self, reply: Deferred, pending: Awaited | PutBack) -> None:
         """Continue when a reply is there."""
         self._pending = pending
         self._queue.waits = True
@@ -773,7 +773,7 @@ class ClientConnection(ClientSocket):
             if (screened := self.screen(pending, answer)) is not None:
                 self._wait_ended(pending.ask, screened)
         else:
-            assert isinstance(pending, HeldBack), "invalidations bring no answer"
+            assert isinstance(pending, PutBack), "invalidations bring no answer"
             self._run_again(pending.commands)
 
     def _bundle_answered(self, pending: Submitted, answer: Answer) -> None:
@@ -862,7 +862,7 @@ class ClientConnection(ClientSocket):
         self._requeue(self._queue.sent_from(pending.sent or [], first))
         answered = self._encode(replies[:first]) if first else b""
         if moved is not None:
-            self._await(moved, HeldBack([]))
+            self._await(moved, PutBack([]))
         self._reply(answered)
         return True
 

@@ -48,7 +48,7 @@ class Link:
         self.proxy_has_seen = 0
         self.owed_s = 0
         """For so many ticks the proxy has owed an acknowledgement that `ProxiedConnection.tick` wants."""
-        self.is_held = False
+        self.is_detained = False
         self.placed = wire.Placed.NO
         self.in_doubt = False
         """A write of the present command may still run."""
@@ -90,7 +90,7 @@ class Link:
     def stamp(self, user: bytes, protocol: int, kind: int) -> Stamp:
         """Return what the next writes carry. A blocked client may be tried until its socket has closed."""
         assert kind != WRITES or self.is_acknowledged, "rule 2: writes wait for the acknowledgement"
-        assert kind != WRITES or not self.is_held, "rule 7: writes wait for those of departed clients"
+        assert kind != WRITES or not self.is_detained, "rule 7: writes wait for those of departed clients"
         assert kind != WRITES or not self.placed, "rule 7: later writes may have passed"
         is_in_turn = self.phase is Phase.RESUMING if kind == RESUME else self.runs_commands
         assert is_in_turn or self.has_ended, "rule 4: the fence precedes all writes of a link"

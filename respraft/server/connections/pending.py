@@ -41,8 +41,8 @@ class Awaited:
         """Gets the result. None: the result is the reply."""
 
 
-class HeldBack:
-    """The end of a move or of an index build (`clients/held.py`)."""
+class PutBack:
+    """A move, an index build, the place of a subscription, or the end of a parking (`parking.py`)."""
 
     __slots__ = ("commands",)
 
@@ -57,4 +57,4 @@ class Invalidations:
     __slots__ = ()
 
 
-Pending: TypeAlias = Submitted | Awaited | HeldBack | Invalidations
+Pending: TypeAlias = Submitted | Awaited | PutBack | Invalidations

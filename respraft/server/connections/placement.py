@@ -1,4 +1,4 @@
-"""Finds out when a proxied client that has left stops holding later writes (`proxy/order.py`)."""
+"""Finds out when a proxied client that has left stops detaining later writes (`proxy/order.py`)."""
 
 from collections.abc import Callable, Iterable
 from math import inf
@@ -42,7 +42,7 @@ class Placement:
             self._link.placed, self._yields = Placed.NO, False
 
     def review(self, pending: Pending | None) -> None:
-        """Promise what holds now. No write is parked."""
+        """Promise what is true now. No write is parked."""
         link, server = self._link, self._server
         if link.placed >= Placed.PAUSED:
             return
@@ -66,8 +66,8 @@ class Placement:
             placed = Placed.DONE if is_last and self._sees_all else Placed.PAUSED
         link.placed = link.news().placed = placed
 
-    def review_held(self, pending: Pending | None) -> None:
-        """Tell once whether the client would make those behind it wait for a commit. A write is held."""
+    def review_detained(self, pending: Pending | None) -> None:
+        """Tell once whether the client would make those behind it wait for a commit. A write is detained."""
         if self._has_all and not self._has_looked:
             self._has_looked = True
             if not self._is_last_step(pending):

@@ -104,7 +104,7 @@ def test_the_commands_of_clients_that_close_at_once_all_run(at, has_node):
     eventually(lambda: at.direct.get("n") == b"100")
 
 
-def test_ping_and_script_kill_pass_the_hold_behind_an_abandoned_script(at):
+def test_ping_and_script_kill_pass_the_detention_behind_an_abandoned_script(at):
     client = at.connect()
     client.send("""EVAL 'redis.call("incr", "n") while true do end' 0""")
     time.sleep(2 * GIVEN_UP_S)
@@ -115,7 +115,7 @@ def test_ping_and_script_kill_pass_the_hold_behind_an_abandoned_script(at):
     assert ask(other, "INCR n") == [1]
 
 
-def test_a_half_closed_client_that_reads_nothing_holds_nobody_and_loses_nothing(at):
+def test_a_half_closed_client_that_reads_nothing_detains_nobody_and_loses_nothing(at):
     at.direct.set("large", value := bytes(UNREAD_BYTES_MAX))
     client = Connection(stream := at.socket())
     client.send(" | ".join(["GET large | SELECT 0"] * 8) + " | INCR n")
@@ -167,7 +167,7 @@ def test_closers_all_run_in_order_with_each_other_and_with_a_later_client(at, by
 @pytest.mark.parametrize(
     "step", [b"INCR n\r\nSELECT 0\r\n", b"EVAL '%s' 0\r\n" % BUSY_INCR], ids=["steps", "work"]
 )
-def test_the_rest_of_a_dead_pipeline_neither_holds_nor_follows_a_later_write(at, bystander, step, leave):
+def test_the_rest_of_a_dead_pipeline_neither_detains_nor_follows_a_later_write(at, bystander, step, leave):
     count = 45_000 // len(step)  # The close must fit into the receive buffer behind it.
     send_and_close(at, step * count, leave)
     [ran] = ask(bystander, "INCRBY n 0")
@@ -186,7 +186,7 @@ def test_a_client_that_dies_while_the_proxy_does_not_read_it_comes_first_too(at,
     assert int(at.direct.get("n")) == ran
 
 
-def test_a_departed_reader_holds_nobody_and_is_not_cut(at, bystander):
+def test_a_departed_reader_detains_nobody_and_is_not_cut(at, bystander):
     client = Connection(stream := at.socket())
     client.send("EVAL_RO 'while true do end' 0 | PING")
     stream.shutdown(socket.SHUT_WR)

@@ -15,7 +15,7 @@ PATIENCE_MS: Final = 60_000
 
 COMMITS: Final = 6
 """A bystander may wait for so many of its longest undisturbed writes: its own, the step under way, and the
-round trips of a new link, of the hold and of the release."""
+round trips of a new link, of the detention and of the release."""
 
 LONG: Final = 60
 """Steps of a long pipeline."""
@@ -86,7 +86,7 @@ class GoodDay:
             assert last not in ran, "a closer's write has run after the newer one of the bystander"
 
     def _unless_small(self) -> float:
-        """Return how long those may hold who need no step. With small sizes, the node sees too little."""
+        """Return how long those without a step may detain. With small sizes, the node sees too little."""
         is_small = wire.WINDOW_BYTES < 1 << 20 or pipeline.BUNDLE_COMMANDS_START < 32
         raft = self._world.faults.raft
         is_small |= raft.batch_commands_max < 100 or raft.batch_bytes_max < 10_000
@@ -118,7 +118,7 @@ class GoodDay:
         bystander.ask("append")
 
         def is_answered() -> None:
-            assert bystander.is_closed or not bystander.waiting, "the proxy holds a new write"
+            assert bystander.is_closed or not bystander.waiting, "the proxy detains a new write"
 
         self._world.wait(PATIENCE_MS, is_answered)
         return (bystander.served_us - began_us) / 1e6

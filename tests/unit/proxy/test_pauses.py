@@ -194,7 +194,7 @@ def test_an_idle_connection_gets_the_last_revision_of_its_silent_node():
     assert wire.TO_NODE.unpack_from(cluster.sent[-1])[::3] == (wire.DATA, 77)
 
 
-def test_a_hold_without_a_fence_outlasts_the_timeout():
+def test_a_detention_without_a_fence_outlasts_the_timeout():
     cluster = Cluster()
     gone, later = cluster.client(b"SET k old\r\n"), cluster.client()
     cluster.unreachable |= {1, 2, 3}
@@ -202,7 +202,7 @@ def test_a_hold_without_a_fence_outlasts_the_timeout():
     cluster.used_after(cluster.proxy.limits.timeout_s - 1)
     later.data_received(b"SET k new\r\n")
     cluster.used_after(2)
-    assert [cluster.kinds()[kind] for kind in (wire.HOLD, wire.RELEASE)] == [1, 0]
+    assert [cluster.kinds()[kind] for kind in (wire.DETAIN, wire.RELEASE)] == [1, 0]
 
 
 def test_clients_that_give_up_behind_a_fence_need_none():
