@@ -22,6 +22,6 @@ next node gets the last checkpoint and the kept bytes. These rules make that exa
 9. A SUBSCRIBE that changes its node is answered before the bytes of other clients leave (`subscribers.py`).
 
 `wire.py` has the frames, `connection.py` one client, `failover.py` its attempts, `histories.py` the choice of
-the cluster, `nodes.py` that of the node, and `link.py` finds dead links. `server/connections/proxied.py` is
+the cluster, `nodes.py` that of the node, and `link.py` finds dead links. `server/connections/framed.py` is
 the other end.
 """

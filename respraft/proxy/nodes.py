@@ -5,6 +5,7 @@ import math
 from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Final
 
+from respraft.compat import OLDEST_LIVE_RELEASE
 from respraft.proxy.environment import ProxyEnvironment
 from respraft.proxy.histories import first_choice, next_choice
 from respraft.proxy.probe import FIRST_ANSWERS, GREETING_REFUSED, OVERDUE_S, Health, Node
@@ -275,7 +276,7 @@ class Nodes:
             if not self.has_served and node.status is None and node.problem.startswith(GREETING_REFUSED):
                 return (
                     f"{node.address} does not know proxies. It may be a Redis. Give the client ports of "
-                    "nodes that run respraft 0.8.0 or later"
+                    f"nodes that run respraft {OLDEST_LIVE_RELEASE} or later"
                 )
         return ""
 

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 import msgspec
 
-from respraft.compat import HOW_TO_RAISE, LIVE_LEVEL_MIN
+from respraft.compat import HOW_TO_RAISE, LIVE_LEVEL_MIN, TOO_OLD
 from respraft.proxy import wire
 from respraft.proxy.environment import ProxyEnvironment
 from respraft.proxy.stream import Stream
@@ -214,7 +214,7 @@ def _refused_if_old(status: wire.Status) -> wire.Status:
     Below `LIVE_LEVEL_MIN`, the cluster may have older nodes, and a load balancer may lead a link to one.
     """
     if status.version < wire.VERSION_MIN:
-        refusal = "it runs a release before 0.8.0. Upgrade all nodes first, and then the proxy"
+        refusal = f"it runs {TOO_OLD}"
     elif status.level < LIVE_LEVEL_MIN and not status.refusal:
         refusal = f"the cluster has feature level {status.level}, and needs {LIVE_LEVEL_MIN}. {HOW_TO_RAISE}"
     else:

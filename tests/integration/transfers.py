@@ -14,7 +14,7 @@ from tests.integration.ports import LOOPBACK
 
 class Transfer(NamedTuple):
     was_long: bool
-    """Whether a write waited for as long as an embargo takes. On a busy host, that happens without one too."""
+    """Whether a write waited as long as an embargo takes. On a busy host, that happens without one too."""
     key: str
     """A client has incremented it just after the announcement, and closed. An embargo drops that write."""
 

@@ -1,7 +1,7 @@
 """All that differs between a direct connection and a link from a proxy.
 
 `ClientConnection` calls these methods, and implements them for a socket of its own. `ProxiedConnection`
-replaces them and the callbacks of `asyncio.Protocol`, and nothing else.
+replaces them and nothing else. `FramedConnection` replaces only callbacks of `asyncio.Protocol`.
 """
 
 import asyncio

@@ -493,14 +493,6 @@ class ClientConnection(ClientSocket):
 
     # -- Before the removal of this node (`server/clients/farewell.py`) -------------------------------
 
-    @property
-    def is_leaving(self) -> bool:
-        return self.ending.is_leaving
-
-    @is_leaving.setter
-    def is_leaving(self, _value: bool) -> None:
-        self.leave_with_next_reply()
-
     def leave_with_next_reply(self) -> None:
         """Close with the next reply after which nothing is under way."""
         self.ending.take(Event.ASK_TO_LEAVE)

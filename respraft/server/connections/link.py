@@ -8,7 +8,7 @@ The assertions name the rules of `proxy/__init__.py`.
 """
 
 from collections import deque
-from enum import Enum
+from enum import IntEnum
 from typing import Final
 
 from respraft.proxy import wire
@@ -16,7 +16,7 @@ from respraft.replica.stamp import RESUME, WRITES, Stamp
 from respraft.resp.replies import RESP2
 
 
-class Phase(Enum):
+class Phase(IntEnum):
     GREETED = 0  # The first frame tells whether this is a link or a probe.
     PROBE = 1
     RESUMING = 2  # The barrier, the login and the fence. The proxy sends no bytes yet.
@@ -36,6 +36,20 @@ _NEXT: Final = {
 }
 
 
+class Frame:
+    """One from the proxy."""
+
+    __slots__ = ("acknowledged", "age_ms", "body", "kind", "seen")
+
+    def __init__(self, kind: int, acknowledged: int, seen: int, age_ms: int, body: bytes) -> None:
+        self.kind = kind
+        self.acknowledged = acknowledged
+        """So many frames of this link have reached the proxy."""
+        self.seen = seen
+        self.age_ms = age_ms
+        self.body = body
+
+
 class Link:
     def __init__(self, hello: wire.Hello) -> None:
         self.hello = hello
@@ -47,7 +61,7 @@ class Link:
         self.granted: int = hello.kept_offset if hello.resumes else wire.WINDOW_BYTES
         self.proxy_has_seen = 0
         self.owed_s = 0
-        """For so many ticks the proxy has owed an acknowledgement that `ProxiedConnection.tick` wants."""
+        """For so many ticks the proxy has owed an acknowledgement that `Heartbeat.beat` wants."""
         self.is_detained = False
         self.placed = wire.Placed.NO
         self.in_doubt = False
@@ -69,7 +83,7 @@ class Link:
         self._awaited = 0  # The frame with the last checkpoint.
 
     def enter(self, phase: Phase) -> None:
-        assert phase is Phase.ENDED or phase in _NEXT.get(self.phase, ()), f"{phase} follows {self.phase}"
+        assert phase is Phase.ENDED or phase in _NEXT.get(self.phase, ()), f"{phase!r} follows {self.phase!r}"
         self.phase, self.has_ended = phase, phase is Phase.ENDED
         self.runs_commands = phase is Phase.ON_TRIAL or phase is Phase.SERVING
         self.is_open = self.runs_commands or phase is Phase.NAMING or phase is Phase.REPLAYING

@@ -16,8 +16,8 @@ from respraft.resp.errors import no_leader
 from respraft.resp.requests import RequestLimits
 from respraft.server.clients.login_check import host_of
 from respraft.server.connections.connection import ClientConnection
+from respraft.server.connections.framed import FramedConnection
 from respraft.server.connections.interface import Owner, ReplicaView
-from respraft.server.connections.proxied import ProxiedConnection
 from respraft.server.remote.fanout import client_id
 from respraft.status.node_status import Counters
 
@@ -102,7 +102,7 @@ class ConnectionRegistry:
 
     def adopt(self, client: ClientConnection, transport: asyncio.Transport) -> asyncio.Protocol:
         """Replace the protocol object of a connection that has turned out to come from a proxy."""
-        proxied = ProxiedConnection(self._server, self, client.id, self._limits)
+        proxied = FramedConnection(self._server, self, client.id, self._limits)
         proxied.show, proxied.at_sentinel = client.show, client.at_sentinel
         self.disconnected(client)
         self._received -= 1

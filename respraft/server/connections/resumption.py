@@ -14,7 +14,7 @@ another link of the same proxy that is logged in.
 
 from collections.abc import Callable
 from functools import partial
-from itertools import chain, cycle
+from itertools import zip_longest
 from typing import Final
 
 from msgspec.structs import replace
@@ -244,10 +244,9 @@ class Resumption:
         assert stored is not None, "such a connection is closed"
         if isinstance(stored, bytes):
             return self._filled(stored, commands[0] if commands else [])
-        # A further reply is that of TIME.
-        return [
-            self._filled(each, args) for each, args in zip(stored, chain(commands, cycle([[]])), strict=False)
-        ]
+        # A further reply is that of TIME, which has no command here.
+        pairs = zip_longest(stored, commands[: len(stored)])
+        return [self._filled(each, args or []) for each, args in pairs]
 
     def _filled(self, stored: bytes, args: Args) -> Reply:
         if stored:

@@ -280,7 +280,7 @@ def frame(kind, body):
     return wire.TO_NODE.pack(kind, len(body), 0, wire.NUMBER_MAX, 0) + body
 
 
-def hung_link(at, commands):
+def hung_link(at, commands, kind=wire.DATA):
     """Send commands to node 1 as a proxy that acknowledges nothing."""
     port = at.cluster.nodes[1].client_port
     probe, link = at.socket(port), at.socket(port)
@@ -288,8 +288,15 @@ def hung_link(at, commands):
     history = wire.decode_status(probe.recv(1000)[wire.TO_PROXY.size :]).history
     hello = wire.Hello(bytes(16), b"%16d" % link.fileno(), 1, history, True, False, False, 0, 0, 0, b"", None)
     hello = msgspec.structs.replace(hello, version=wire.VERSION)
-    link.sendall(wire.GREETING + frame(wire.HELLO, wire.encode(hello)) + frame(wire.DATA, commands))
+    link.sendall(wire.GREETING + frame(wire.HELLO, wire.encode(hello)) + frame(kind, commands))
     return link
+
+
+@pytest.mark.parametrize("kind", [wire.HELLO, wire.PROBE, wire.NAMES, 99])
+def test_a_frame_out_of_turn_ends_its_link_and_runs_nothing(at, kind):
+    with hung_link(at, b"INCR n\r\n", kind).makefile("rb") as link:
+        assert b"is_final" in link.read()
+    assert at.direct.dbsize() == 0
 
 
 def test_writes_that_wait_for_a_hung_proxy_hold_up_nobody(at):

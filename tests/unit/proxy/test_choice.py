@@ -6,7 +6,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from respraft.compat import LIVE_LEVEL_MIN
+from respraft.compat import LIVE_LEVEL_MIN, TOO_OLD
 from respraft.proxy import wire
 from respraft.proxy.environment import Limits
 from respraft.proxy.failover import BUSY_S, HEAVY_BYTES
@@ -237,8 +237,8 @@ def test_most_addresses_decide_at_its_start_only_if_the_other_cluster_does_not_l
 @pytest.mark.parametrize(
     ("fields", "remedy"),
     [
-        ({"version": 0, "level": 0}, "before 0.8.0. Upgrade all nodes"),
-        ({"version": 1, "level": 7}, "before 0.8.0. Upgrade all nodes"),
+        ({"version": 0, "level": 0}, TOO_OLD),
+        ({"version": 1, "level": 7}, TOO_OLD),
         ({"level": 7}, "confirm-upgrade"),
     ],
     ids=["0.6.0", "0.7.0", "0.8.0 at level 7"],
