@@ -46,13 +46,12 @@ def main() -> int:
     parser.add_argument("--think-ms", type=float, help="longest pause of a client. Default: the seed decides")
     parser.add_argument("--election-ms", type=int, default=500, help="election timeout. Default: %(default)s")
     parser.add_argument("--delay-ms", type=float, default=0.0, help="of all links, in each direction")
-    parser.add_argument("--older", type=Path, help="sources of a version from which nodes are upgraded")
+    parser.add_argument("--older", type=Path, help="sources of the last release, from which nodes upgrade")
     parser.add_argument(
         "--earlier-jobs",
         type=int,
         default=0,
-        help="jobs of 5 kB that pass through a queue before each round. Older versions, whose row cache has "
-        "no setting, need 20000",
+        help="jobs of 5 kB that pass through a queue before each round",
     )
     parser.add_argument("--report", type=Path, default=Path("build/chaos.html"), help="file for the report")
     parser.add_argument("--dir", type=Path, default=Path(tempfile.gettempdir()), help="directory for data")

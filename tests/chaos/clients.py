@@ -50,14 +50,11 @@ def code_of(reply: object) -> str:
     return "OOM" if str(reply).startswith(f"{_DISCARDED}OOM ") else str(reply).partition(" ")[0]
 
 
-def as_a_whole(reply: object, *, older: bool) -> object:
-    """Return the reply to EXEC, or the first refusal of a full disk in it.
-
-    Only `older` nodes, below feature level 7, refuse the commands of a transaction one by one.
-    """
+def as_a_whole(reply: object) -> object:
+    """Return the reply to EXEC. A full disk must refuse all of a transaction, or nothing."""
     refusals = [each for each in reply if code_of(each) == "OOM"] if isinstance(reply, list) else []
-    assert older or not refusals, f"a full disk refused a part of a transaction: {reply}"
-    return refusals[0] if refusals else reply
+    assert not refusals, f"a full disk refused a part of a transaction: {reply}"
+    return reply
 
 
 @dataclass(slots=True)

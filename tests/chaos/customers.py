@@ -20,7 +20,6 @@ class AccountClient(Client):
         self, number: int, world: World, record: Record, seed: int, think_s: float, accounts: Accounts
     ) -> None:
         super().__init__(number, world, record, seed, think_s)
-        self._older = bool(world.plan.older)
         self._customer = Customer(accounts, b"client-%d" % number, self._rng)
 
     def _bundle(self, connection: Connection) -> None:
@@ -39,7 +38,7 @@ class AccountClient(Client):
         """Take the replies to all commands of an operation. `command` is the last one."""
         reply: Any = replies[-1]
         if operation.atomic:
-            reply = as_a_whole(reply, older=self._older)
+            reply = as_a_whole(reply)
             watched = list(operation.watched)
             for account, watch, length in zip(watched, replies[::2], replies[1::2], strict=False):
                 if watch != b"OK" or not isinstance(length, int):

@@ -32,8 +32,6 @@ it has waited. So the others do enough work, also on a busy host."""
 
 DROPPED: Final = re.compile(r"killed by user|longer than long-command-timeout|worker process .* has died")
 """The errors of a long command that was ended. It has changed nothing."""
-REFUSED: Final = re.compile(r"too much work")
-"""The error of a cluster below feature level 3."""
 
 _BOOK: Final = b"""
 local place = redis.call('RPUSH', KEYS[1], ARGV[1])
@@ -146,7 +144,7 @@ class Clerk(Client):
         replies: list[Any] = list(self._exchange(connection, commands, waits=any(map(any, units))))
         places = []
         for unit, booked, end in zip(units, numbers, itertools.accumulate(map(len, sent)), strict=True):
-            last = [as_a_whole(each, older=bool(self._world.plan.older)) for each in replies[end - 1 : end]]
+            last = [as_a_whole(each) for each in replies[end - 1 : end]]
             executed = self._outcome("writes", any(unit), commands[end - 1], last)
             if executed:
                 reply = replies[end - 1]
@@ -167,7 +165,7 @@ class Clerk(Client):
     def _outcome(self, kind: str, long: bool, command: Command, replies: list[object]) -> bool | None:
         """Tell whether a command was executed. None: nobody knows. `replies` has its reply, if one came."""
         error = str(replies[0]) if replies and isinstance(replies[0], hiredis.ReplyError) else ""
-        if long and (DROPPED.search(error) or (self._world.plan.older and REFUSED.search(error))):
+        if long and DROPPED.search(error):
             executed: bool | None = False
         else:
             executed = self._executed(command[:1], replies[0]) if replies else None
@@ -189,8 +187,7 @@ class LongClerk(Clerk):
         if rng.random() < 0.3:
             self._audit(connection, loops)
         else:
-            # Below feature level 3, a transaction goes on after a script that was refused.
-            long = [loops] if self._world.plan.older or rng.random() < 0.6 else [0, loops, 0]
+            long = [loops] if rng.random() < 0.6 else [0, loops, 0]
             with self._world.holding_up():
                 self._book(connection, rng.choice(([long], [[0], long, [0]])))
         self._close()  # It is the turn of another node.

@@ -30,7 +30,7 @@ GREEN_S: Final = 30.0
 """For `respraft status`, which remembers refusals and slow writes for a while."""
 FADED_S: Final = 5.0
 """After this time, every key with a TTL has expired, so that states can be read one after another. The
-longest TTL is 2 s, and below feature level 3 the log's time may run at half speed after a jump."""
+longest TTL is 2 s."""
 COUNT_S: Final = 3.0
 """How often the evictions of the nodes are counted."""
 RSS_BYTES_MAX: Final = 400 << 20
@@ -91,8 +91,7 @@ def load(world: World) -> None:
         pipeline.execute()
     with check.asking(world.serving()[0]) as ask:
         job_queue.run_earlier_jobs(ask, world.plan.earlier_jobs)
-        if world.plan.older is None:
-            ask(b"CONFIG", b"SET", b"long-command-timeout", b"%d" % ledger.TIME_LIMIT_MS)
+        ask(b"CONFIG", b"SET", b"long-command-timeout", b"%d" % ledger.TIME_LIMIT_MS)
 
 
 def hurt(world: World, seed: int, seconds: float, watchers: Watchers | None = None) -> None:

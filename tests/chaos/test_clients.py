@@ -31,8 +31,7 @@ def test_only_a_full_disk_excuses_a_discarded_transaction():
     assert code_of(ReplyError("EXECABORT Transaction discarded because of previous errors.")) == "EXECABORT"
 
 
-def test_only_older_nodes_may_refuse_a_part_of_a_transaction():
-    assert as_a_whole([b"job", 1], older=False) == [b"job", 1]
-    assert as_a_whole([b"job", FULL], older=True) is FULL
+def test_a_full_disk_may_not_refuse_a_part_of_a_transaction():
+    assert as_a_whole([b"job", 1]) == [b"job", 1]
     with pytest.raises(AssertionError, match="a part of a transaction"):
-        as_a_whole([b"job", FULL], older=False)
+        as_a_whole([b"job", FULL])

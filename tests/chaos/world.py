@@ -104,10 +104,9 @@ class World:
             set_clock(file, draw.choice((0, 2, 4)))
         small = seed % 5 < 4
         storage = dict(SMALL_STORE) if small else {}
-        self.evicts: Final = small and plan.older is None
-        """Whether the row caches are small. Older releases do not have this setting."""
-        if plan.older is None:
-            storage["compare_interval_s"] = COMPARE_S
+        self.evicts: Final = small
+        """Whether the row caches are small."""
+        storage["compare_interval_s"] = COMPARE_S
         settings: Settings = {"raft": raft, "storage": storage}
         self.drawn: Final = (
             f"{self.size} nodes, {'a proxy between' if self.proxy else 'direct links'}, "

@@ -252,7 +252,7 @@ def _found(place: int, seeds: int, ticks: int) -> list[int]:
 def _finding_seed(place: int) -> int | None:
     mutation = ALL_MUTATIONS[place]
     if mutation.rare:
-        return mutation.first
+        return mutation.noted
     logging.disable()
     result = mutation.hunt(ticks=TICKS)
     return None if result is None else result.seed
@@ -264,8 +264,8 @@ def _refresh_seeds(jobs: int) -> int:
         found = list(pool.map(_finding_seed, range(len(ALL_MUTATIONS))))
     seeds = {}
     for mutation, seed in zip(ALL_MUTATIONS, found, strict=True):
-        seeds[mutation.breaks] = mutation.first if seed is None else seed
-        if seed != mutation.first:
+        seeds[mutation.breaks] = mutation.noted if seed is None else seed
+        if seed != mutation.noted:
             print(f"{mutation.breaks}: {'NOT FOUND' if seed is None else seed}")
     SEEDS_FILE.write_text(json.dumps(seeds, indent=2) + "\n", encoding="utf-8")
     return int(None in found)

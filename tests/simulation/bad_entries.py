@@ -16,7 +16,7 @@ from typing import NamedTuple
 from unittest.mock import patch
 
 from respraft.commands.registry import lookup
-from respraft.compat import FEATURE_LEVEL, at_level
+from respraft.compat import at_level
 from respraft.engine import quarantine
 from respraft.engine.long.writes import NO_LIMIT
 from respraft.keyspace.settings import DEFAULTS, QUARANTINE_TIME
@@ -159,8 +159,8 @@ class BadEntrySimulation(Simulation):
     node_type = DefectiveNode
 
     def __init__(self, seed, *, ticks=TICKS, overrides=None, **options):
-        """The faults last half as long. Most seeds have the newest level, and no costly workload."""
-        cheap = {"levels": (FEATURE_LEVEL, FEATURE_LEVEL), "churn": 0.0, "all_types": 0.0, "stalls": 0.0}
+        """The faults last half as long. Most seeds have no costly workload."""
+        cheap = {"churn": 0.0, "all_types": 0.0, "stalls": 0.0}
         overrides = {**(cheap if seed % 5 else {}), **(overrides or {})}
         super().__init__(seed, ticks=ticks // 2, overrides=overrides, **options)
         self.counts = Counter()
@@ -208,7 +208,7 @@ class BadEntrySimulation(Simulation):
     def strike(self, machine, index, *, in_upkeep):
         """Raise Struck if this part of an entry has a defect for a node or its worker."""
         if index not in self._defects:
-            self._defects[index] = self._draw(at_level(self.reference.level), in_upkeep)
+            self._defects[index] = self._draw(in_upkeep)
         defect, node = self._defects[index], machine.node
         if defect is None or defect.in_upkeep != in_upkeep:
             return
@@ -230,11 +230,14 @@ class BadEntrySimulation(Simulation):
             self._fatal[index] = victims if self._is_faulty and rng.random() < self._share else 0
         return self._fatal[index] == -1 or (self._is_faulty and self._fatal[index] >> node.id & 1)
 
-    def _draw(self, compat, in_upkeep):
+    def _draw(self, in_upkeep):
         rng = self._own_rng
-        if not (self._is_faulty and compat.long_commands) or rng.random() >= self._share:
+        if (
+            not (self._is_faulty and at_level(self.reference.level).drops_bad_entries)
+            or rng.random() >= self._share
+        ):
             return None
-        kinds = ["some nodes"] * 3 + ["event loops", "replays"] + ["final"] * 3 * compat.drops_bad_entries
+        kinds = ["some nodes"] * 3 + ["event loops", "replays"] + ["final"] * 3
         victims = rng.getrandbits(32) | rng.getrandbits(32)
         defect = Defect(rng.choice(kinds), victims, in_upkeep or rng.random() < 0.2, rng.random() < 0.5)
         self.say(f"the next entry has {defect}")

@@ -101,7 +101,7 @@ class Chaos:
             (faults.changes * faults.roles, self._change_role),
         ):
             if rate:
-                self._again(rate, fault, self._stream_of(fault))
+                self._again(rate, fault, random.Random(f"{self._world.seed} {fault.__name__}"))
 
     def stop(self) -> None:
         """End all faults."""
@@ -124,21 +124,13 @@ class Chaos:
         if not node.up and not node.gone and not node.boot():
             self.died(node)
 
-    def _stream_of(self, fault: Callable[[], None]) -> random.Random:
-        """Return the random numbers for the times of a fault.
-
-        They must not depend on the lines of `all_types.py`. Runs without these commands use the world's
-        stream, with which the seeds that have found bugs were recorded.
-        """
-        world = self._world
-        return random.Random(f"{fault.__name__} {world.seed}") if world.faults.all_types else world.rng
-
     def _again(self, rate: float, fault: Callable[[], None], times: random.Random) -> None:
+        """Each fault has its own generator, so its times do not depend on what else happens."""
+
         def strike() -> None:
             if not self._over:
                 self.struck.append((self._world.schedule.now_us, fault.__name__))
-                if times is not self._world.rng:
-                    self._rng = random.Random(times.getrandbits(64))
+                self._rng = random.Random(times.getrandbits(64))
                 fault()
                 self._again(rate, fault, times)
 

@@ -2,10 +2,13 @@
 
 Each kind of fault is absent in many runs. With all faults at once, a cluster hardly makes progress, and two
 kinds of faults together find errors that ten kinds hide. This is called swarm testing.
+
+Each setting has its own generator, which is derived from the seed and the setting's name. So a new setting or
+choice changes no other one.
 """
 
 import random
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from math import inf
 from typing import Any, Final
@@ -18,18 +21,13 @@ from respraft.raft.state import DISTANCE_MS_MIN
 
 SIZES: Final = (1, 2, 3, 3, 3, 3, 4, 5, 5, 7)
 
-LEVELS: Final = (
-    *[(FEATURE_LEVEL, FEATURE_LEVEL)] * 8,
-    (7, FEATURE_LEVEL),
-    (6, FEATURE_LEVEL),
-    *[(4, FEATURE_LEVEL), (4, 4), (1, 1), (1, 2), (2, 2), (1, 3), (2, 3), (3, 3)],
-    *[(first, FEATURE_LEVEL) for first in (1, 2, 3)],
-)
-"""Choices for `Faults.levels`. Another number of them would move the seeds that find mutations."""
+PRESENT: Final = (FEATURE_LEVEL, FEATURE_LEVEL)
+LEVELS: Final = (*[PRESENT] * 5, *[(FEATURE_LEVEL - 1, FEATURE_LEVEL)] * 2, (FEATURE_LEVEL - 1,) * 2)
+"""Choices for `Faults.levels`: the present release, an upgrade without a stop, and a level that is held."""
 
 LARGE_STATE: Final = 100 << 30
 
-WITHOUT_NEWER: Final[Mapping[str, Any]] = {
+BASIC: Final[Mapping[str, Any]] = {
     "rejoins": 0.0,
     "roles": 0.0,
     "gathered": 0,
@@ -46,7 +44,7 @@ WITHOUT_NEWER: Final[Mapping[str, Any]] = {
     "all_types": 0.0,
     "accounts": 0.0,
     "wrong_states": 0.0,
-    "levels": (1, 2),
+    "levels": PRESENT,
     "own_sizes": False,
     "churn": 0.0,
     "workers": 0,
@@ -63,7 +61,7 @@ WITHOUT_NEWER: Final[Mapping[str, Any]] = {
     "slow_syncs": 0,
     "automatic_timers": 0,
 }
-"""Switches off the faults that were added later. A seed then gives the same run as before they were added."""
+"""Leaves only commands on strings, and the basic faults. Such runs are cheap."""
 
 RIGHT_CLOCKS: Final[Mapping[str, Any]] = {"drift": 0.0001, "wall_spread_ms": 0, "jumps": 0.0}
 
@@ -80,9 +78,8 @@ class Faults:
     pack_bytes_min: int  # Replaces the value in `raft`, because most batches here are small.
     park_ms: int
     request_timeout_ms: int
-    levels: tuple[
-        int, int
-    ]  # The feature level that founders support in their first life, and that of all others.
+    # The feature level that founders support in their first life, and that of all others.
+    levels: tuple[int, int]
     own_sizes: bool  # The seed and each life of a node draw sizes (`sizes.py`, `habits.py`).
 
     # The network. `peer/` promises that messages arrive in order, and that none is lost while a link is up.
@@ -152,7 +149,7 @@ class Faults:
 
     # Clocks.
     lease_ms: int  # For `raft`. The election timeout limits it.
-    automatic_timers: int  # The nodes up to this id have a silence timeout, from level 7.
+    automatic_timers: int  # The nodes up to this id have a silence timeout.
     rest_ticks_max: int  # Ticks that an idle node leaves out.
     drift: float  # Largest error of a node's monotonic clock.
     wall_spread_ms: int  # Largest distance between two wall clocks at the start.
@@ -188,69 +185,143 @@ class Faults:
     impatient: float  # Share of bundles whose client closes the connection early.
 
 
+def _some(*values: float, absent: float = 0.5) -> tuple[float, ...]:
+    """Return choices for a fault that this share of the runs lacks, in tenths."""
+    tenths = round(10 * absent)
+    return (0.0,) * tenths * len(values) + values * (10 - tenths)
+
+
+CHOICES: Final[Mapping[str, Sequence[Any]]] = {
+    "nodes": SIZES,
+    "pack_bytes_min": (0, 1024),
+    "park_ms": (100, 400, 3000),
+    "request_timeout_ms": (150, 600, 3000),
+    "levels": LEVELS,
+    "own_sizes": (True,),
+    # The network.
+    "loss": _some(0.01, 0.1, 0.3),
+    "repeat": _some(0.02, 0.2),
+    "in_order": (False, True),
+    "late_requests": (0.0, 0.5),
+    "newer_batches": (0.0, 0.0, 0.02),
+    "strays": (*[False] * 7, *[True] * 3),
+    "delay_us": (100, 1_000, 8_000),
+    "uneven": (0.0, 0.0, 2.0),
+    "distance_ms_min": (0.0, DISTANCE_MS_MIN),
+    "delay_tail": _some(0.01, 0.1),
+    "cuts": _some(0.4, 2.0),
+    "slows": _some(0.4, 2.0, absent=0.7),
+    "holds": (0.0, 0.0, 0.0, 0.0, 0.4, 1.0),
+    "partitions": _some(0.4, 2.0),
+    "resets": _some(0.5, 4.0),
+    "fences": _some(0.4, 2.0, absent=0.7),
+    # Processes and disks.
+    "crashes": _some(0.4, 2.0),
+    "restarts": _some(0.4, absent=0.7),
+    "restart_after_ms": (0, 500),
+    "kills": (0.0, 0.5, 1.0),
+    "storage_crashes": _some(0.001, 0.01, absent=0.7),
+    "down_ms": (20, 300, 2000),
+    "torn": (False, True),
+    "gathered": (0, 4, 30, 300),
+    "piece_puts": (1, 5),
+    "half_steps": (0.0, 0.5),
+    "wrong_states": (0.0, 0.0, 0.5, 2.0),
+    "flushes": (0.0, 0.3, 5.0),
+    "write_us": (50, 300, 5_000),
+    "slow_writes": _some(0.02, 0.2),
+    "writes_at_once": (0.0, 0.5, 1.0),
+    "transfer_us": (5_000, 200_000, 1_000_000),
+    "broken_transfers": _some(0.02, 0.2),
+    "opening_crashes": (0.0, 0.0, 0.3),
+    "garbled": _some(0.02, 0.1, absent=0.7),
+    "failed_syncs": _some(0.002, absent=0.7),
+    "pauses": _some(0.4, 2.0),
+    "stalls": (0.0, 0.0, 0.0, 0.0, 0.4, 1.0),
+    "slow_syncs": (*[0] * 10, 2, 7),
+    "wipes": _some(0.1, absent=0.7),
+    "rejoins": (0.0, 0.0, 0.4, 2.0),
+    "roles": (0.0, 1.0, 4.0),
+    "copies": (0.0, 0.0, 0.4),
+    "settings": (0.0, 0.3),
+    "unknown_peers": (0.0, 0.1),
+    "foreigners": (0.0, 0.1),
+    "leaders_share": (0.0, 0.5, 0.9),
+    # What operators request.
+    "transfers": _some(0.4, 4.0),
+    "changes": _some(0.7, 3.0),
+    "moves": (0.0, 0.0, 0.8),
+    # Clocks.
+    "lease_ms": (2, 20, 10_000),
+    "automatic_timers": (0, 0, 2, 1000, 1000),
+    "rest_ticks_max": (2, REST_TICKS_MAX),
+    "drift": _some(0.001, 0.05),
+    "wall_spread_ms": (0, 50, 3000),
+    "jumps": _some(0.4, 2.0),
+    # States and logs.
+    "looks": (0.1, 1.0),
+    "state_bytes": (0, 0, 0, 2000, 20_000, LARGE_STATE),
+    "full_disks": (0.0, 0.1, 0.5),
+    # Long commands.
+    "long_writes": (0.0, 0.0, 0.05, 0.3),
+    "long_reads": (0.0, 0.0, 0.1),
+    "long_faults": (0.0, 0.02, 0.1),
+    "long_timeout_ms": (20, 30_000, 30_000),
+    "worker_us": (5_000, 50_000, 400_000),
+    "worker_failures": (0.0, 0.1, 0.5),
+    # Clients.
+    "clients": (2, 5, 10),
+    "crowd": _some(0.5, 1.0),
+    "think_ms": (20, 60, 200),
+    "bundle_max": (1, 4, 8),
+    "all_types": (0.0, 0.0, 0.3, 0.6),
+    "accounts": (0.0, 0.0, 0.3, 0.9),
+    "churn": (0.0, 0.0, 0.2, 0.6),
+    "workers": (0, 0, 2, 6),
+    "followed": (0.0, 0.5),
+    "readers": _some(0.5, absent=0.7),
+    "stale": _some(0.2, 1.0, absent=0.6),
+    "max_stale_ms": (20, 100, 1000),
+    "impatient": _some(0.1, absent=0.7),
+}
+"""For the fields of `Faults`."""
+
+RAFT_CHOICES: Final[Mapping[str, Sequence[Any]]] = {
+    "heartbeat_ms": (TICK_MS, 2 * TICK_MS, 4 * TICK_MS),
+    "heartbeats_per_timeout": (5, 8),
+    "append_bytes_max": (1, 200, 1 << 20),
+    "inflight_appends_max": (1, 3, 128),
+    "inflight_bytes_max": (1, 300, 16 << 20),
+    "entry_cache_bytes": (0, 1000, 16 << 20),
+    "batch_commands_max": (1, 3, 4096),
+    "batch_bytes_max": (1, 100, 1 << 20),
+    "read_mode": READ_MODES,
+    "compact_bytes": (1024, 5_000, 1 << 20),
+    "compact_entries": (2, 20, 50_000),
+    "keep_bytes": (0, 1_000, 1 << 20),
+    "keep_entries": (0, 10, 10_000),
+    "keep_bytes_max": (1024, 10_000, 1 << 20),
+}
+"""Short times, so that much happens in few ticks, and limits that are low enough to be reached."""
+
+LOSSES: Final = ("wipes", "rejoins", "copies", "wrong_states")
+"""These faults need a majority of other nodes."""
+
+
+def choose(table: Mapping[str, Sequence[Any]], rng: random.Random) -> dict[str, Any]:
+    """Choose a value for each name. It depends only on the name and on one number from `rng`."""
+    seed = rng.getrandbits(64)
+    return {name: random.Random(f"{seed} {name}").choice(choices) for name, choices in table.items()}
+
+
 def draw(rng: random.Random) -> Faults:
     """Draw the settings of one run."""
-
-    def some(*values: float, absent: float = 0.5) -> float:
-        return 0.0 if rng.random() < absent else rng.choice(values)
-
-    # A second generator for faults that were added later. It takes nothing from `rng`, so that older seeds
-    # give the same runs as before (`WITHOUT_NEWER`).
-    copy = random.Random()
-    copy.setstate(rng.getstate())
-    later = random.Random(copy.getrandbits(64))
-
-    nodes = rng.choice(SIZES)
-    park_ms = rng.choice((100, 400, 3000))
-    return Faults(
-        nodes=nodes,
-        raft=_draw_raft(rng),
-        park_ms=park_ms,
-        request_timeout_ms=max(park_ms, rng.choice((150, 600, 3000))),
-        loss=some(0.01, 0.1, 0.3),
-        repeat=some(0.02, 0.2),
-        in_order=rng.random() < 0.5,
-        strays=rng.random() < 0.3,
-        delay_us=rng.choice((100, 1_000, 8_000)),
-        delay_tail=some(0.01, 0.1),
-        cuts=some(0.4, 2.0),
-        partitions=some(0.4, 2.0),
-        resets=some(0.5, 4.0),
-        fences=some(0.4, 2.0, absent=0.7),
-        crashes=some(0.4, 2.0),
-        kills=rng.choice((0.0, 0.5, 1.0)),
-        storage_crashes=some(0.001, 0.01, absent=0.7),
-        down_ms=rng.choice((20, 300, 2000)),
-        torn=rng.random() < 0.5,
-        flushes=rng.choice((0.0, 0.3, 5.0)),
-        write_us=rng.choice((50, 300, 5_000)),
-        slow_writes=some(0.02, 0.2),
-        writes_at_once=rng.choice((0.0, 0.5, 1.0)),
-        transfer_us=rng.choice((5_000, 200_000, 1_000_000)),
-        failed_syncs=some(0.002, absent=0.7),
-        pauses=some(0.4, 2.0),
-        wipes=some(0.1, absent=0.7) if nodes >= 3 else 0.0,
-        **_draw_later(later, nodes),
-        leaders_share=rng.choice((0.0, 0.5, 0.9)),
-        transfers=some(0.4, 4.0),
-        changes=some(0.7, 3.0),
-        drift=some(0.001, 0.05),
-        wall_spread_ms=rng.choice((0, 50, 3000)),
-        jumps=some(0.4, 2.0),
-        looks=rng.choice((0.1, 1.0)),
-        clients=rng.choice((2, 5, 10)),
-        crowd=some(0.5, 1.0),
-        think_ms=rng.choice((20, 60, 200)),
-        bundle_max=rng.choice((1, 4, 8)),
-        impatient=some(0.1, absent=0.7),
-        stale=some(0.2, 1.0, absent=0.6),
-        max_stale_ms=rng.choice((20, 100, 1000)),
-        slows=some(0.4, 2.0, absent=0.7),
-        readers=some(0.5, absent=0.7),
-        restarts=some(0.4, absent=0.7),
-        broken_transfers=some(0.02, 0.2),
-        garbled=some(0.02, 0.1, absent=0.7),
-    )
+    drawn, raft = choose(CHOICES, rng), choose(RAFT_CHOICES, rng)
+    drawn["request_timeout_ms"] = max(drawn["park_ms"], drawn["request_timeout_ms"])
+    if drawn["nodes"] < 3:
+        drawn |= dict.fromkeys(LOSSES, 0.0)
+    election_timeout_ms = raft["heartbeat_ms"] * raft.pop("heartbeats_per_timeout")
+    return Faults(raft=RaftConfig(election_timeout_ms=election_timeout_ms, **raft), **drawn)
 
 
 def of_run(seed: int, rng: random.Random, overrides: Mapping[str, Any]) -> Faults:
@@ -262,75 +333,9 @@ def of_run(seed: int, rng: random.Random, overrides: Mapping[str, Any]) -> Fault
     return replace(run, raft=automatic) if run.state_bytes else run
 
 
-def _draw_later(later: random.Random, nodes: int) -> dict[str, Any]:
-    """Draw the fields of `WITHOUT_NEWER`, and those that only matter with them. New ones come last."""
-    return {
-        "rejoins": later.choice((0.0, 0.0, 0.4, 2.0)) if nodes >= 3 else 0.0,
-        "gathered": later.choice((0, 4, 30, 300)),
-        "piece_puts": later.choice((1, 5)),
-        "half_steps": later.choice((0.0, 0.5)),
-        "opening_crashes": later.choice((0.0, 0.0, 0.3)),
-        "pack_bytes_min": later.choice((0, 1024)),
-        "settings": later.choice((0.0, 0.3)),
-        "restart_after_ms": later.choice((0, 500)),
-        "foreigners": later.choice((0.0, 0.1)),
-        "copies": later.choice((0.0, 0.0, 0.4)) if nodes >= 3 else 0.0,
-        "moves": later.choice((0.0, 0.0, 0.8)),
-        "late_requests": later.choice((0.0, 0.5)),
-        "newer_batches": later.choice((0.0, 0.0, 0.02)),
-        "unknown_peers": later.choice((0.0, 0.1)),
-        "all_types": later.choice((0.0, 0.0, 0.3, 0.6)),
-        "accounts": later.choice((0.0, 0.0, 0.3, 0.9)),
-        "wrong_states": later.choice((0.0, 0.0, 0.5, 2.0)) if nodes >= 3 else 0.0,
-        "levels": later.choice(LEVELS),
-        "own_sizes": True,
-        "churn": later.choice((0.0, 0.0, 0.2, 0.6)),
-        "workers": later.choice((0, 0, 2, 6)),
-        "long_writes": later.choice((0.0, 0.0, 0.05, 0.3)),
-        "long_faults": later.choice((0.0, 0.02, 0.1)),
-        "long_timeout_ms": later.choice((20, 30_000, 30_000)),
-        "worker_us": later.choice((5_000, 50_000, 400_000)),
-        "worker_failures": later.choice((0.0, 0.1, 0.5)),
-        "long_reads": later.choice((0.0, 0.0, 0.1)),
-        "stalls": later.choice((0.0, 0.0, 0.0, 0.0, 0.4, 1.0)),
-        "lease_ms": later.choice((2, 20, 10_000)),
-        "rest_ticks_max": later.choice((2, REST_TICKS_MAX)),
-        "distance_ms_min": later.choice((0.0, DISTANCE_MS_MIN)),
-        "uneven": later.choice((0.0, 0.0, 2.0)),
-        "followed": later.choice((0.0, 0.5)),
-        "holds": later.choice((0.0, 0.0, 0.0, 0.0, 0.4, 1.0)),
-        "state_bytes": later.choice((0, 0, 0, 2000, 20_000, LARGE_STATE)),
-        "full_disks": later.choice((0.0, 0.1, 0.5)),
-        "slow_syncs": later.choice((*[0] * 10, 2, 7)),
-        "automatic_timers": later.choice((0, 0, 2, 1000, 1000)),
-        "roles": later.choice((0.0, 1.0, 4.0)),
-    }
-
-
 def changed(raft: RaftConfig, rng: random.Random) -> RaftConfig:
     """Return the settings of a restarted node. Its timeout is never longer than before.
 
     So nobody has to wait longer for it.
     """
     return replace(raft, election_timeout_ms=5 * raft.heartbeat_ms, read_mode=rng.choice(READ_MODES))
-
-
-def _draw_raft(rng: random.Random) -> RaftConfig:
-    """Draw short times, so that much happens in few ticks, and limits that are low enough to be reached."""
-    heartbeat_ms = rng.choice((1, 2, 4)) * TICK_MS
-    return RaftConfig(
-        heartbeat_ms=heartbeat_ms,
-        election_timeout_ms=heartbeat_ms * rng.choice((5, 8)),
-        append_bytes_max=rng.choice((1, 200, 1 << 20)),
-        inflight_appends_max=rng.choice((1, 3, 128)),
-        inflight_bytes_max=rng.choice((1, 300, 16 << 20)),
-        entry_cache_bytes=rng.choice((0, 1000, 16 << 20)),
-        batch_commands_max=rng.choice((1, 3, 4096)),
-        batch_bytes_max=rng.choice((1, 100, 1 << 20)),
-        read_mode=rng.choice(READ_MODES),
-        compact_bytes=rng.choice((1024, 5_000, 1 << 20)),
-        compact_entries=rng.choice((2, 20, 50_000)),
-        keep_bytes=rng.choice((0, 1_000, 1 << 20)),
-        keep_entries=rng.choice((0, 10, 10_000)),
-        keep_bytes_max=rng.choice((1024, 10_000, 1 << 20)),
-    )

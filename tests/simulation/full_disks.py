@@ -2,7 +2,8 @@
 
 Each node runs the real `DiskWatch`. Clients add, take and finish jobs with transactions and scripts. A job is
 in a ledger, and either waiting or active, so an operation that runs only in part changes a sum.
-Half of the runs add a learner. In half of those it reports, as in 0.7.0, which must not enter the log.
+Half of the runs add a learner. In half of those it reports, as after a demotion that it has not heard of.
+That must not enter the log.
 
 A report counts until it ends or expires. It expires early if a majority restarts while the clocks are set
 forward. The promise is then that a voter whose disk is still full repeats its report at the next look.
@@ -15,7 +16,6 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from respraft.compat import FEATURE_LEVEL, at_level
 from respraft.config import StorageConfig
 from respraft.engine import disk_full
 from respraft.engine.multi import encode_transaction
@@ -93,7 +93,7 @@ class JobClient(Client):
         world, node = self._world, self._nodes[self._choose()]
         if self._stopped or self.bundle is not None:
             return
-        if not node.up or not at_level(world.reference.level).refuses_whole:
+        if not node.up:
             self._think()
             return
         count = self._rng.randint(1, world.faults.bundle_max)
@@ -104,8 +104,7 @@ class JobClient(Client):
 
 class FullDiskSimulation(Simulation):
     def __init__(self, seed, *, ticks=TICKS, overrides=None, **options):
-        levels = (FEATURE_LEVEL if seed % 3 else 6, FEATURE_LEVEL)
-        overrides = {**(overrides or {}), **_ONLY_JOBS, "levels": levels}
+        overrides = {**(overrides or {}), **_ONLY_JOBS}
         super().__init__(seed, ticks=ticks // 2, overrides=overrides, **options)
         self._disk_rng = random.Random(f"full disks {seed}")
         self.clients = [
@@ -159,7 +158,7 @@ class FullDiskSimulation(Simulation):
             self._adds_learner = False
             self.operator._ask(leaders[0], AddMember(_member(self.add_node(), voter=False)))
         has_jobs = self.reference.read(ACCOUNTS_DATABASE, (b"EXISTS", b"waiting"))
-        if not has_jobs and at_level(self.reference.level).refuses_whole:  # Otherwise no script would add.
+        if not has_jobs:  # Otherwise no script would add.
             self._free = {}
         elif self._fills and rng.random() < CHANGES:
             chosen = list(self.nodes) if rng.random() < 0.7 else [rng.choice(list(self.nodes))]

@@ -33,9 +33,5 @@ def draw(faults: Faults, node_id: int, rng: random.Random) -> Habits:
         looks=faults.looks * rng.choice((0.0, 0.1, 0.1, 1.0)),
         reads=rng.choice((0.0, 0.1, 0.4)),
         effects=rng.choice((0, 0, ALL_EFFECTS, EVERY_EFFECT, rng.getrandbits(16) & EVERY_EFFECT)),
-        cold=_draw_cold(rng),
+        cold=rng.choice((0.0, 0.05, 0.3)),
     )
-
-
-def _draw_cold(rng: random.Random) -> float:
-    return rng.choice((0.0, 0.05, 0.3))

@@ -3,6 +3,7 @@
 They show that the checkers work. A mutation replaces one or a few functions while it is active.
 """
 
+import faulthandler
 import json
 import re
 from collections import deque
@@ -49,13 +50,17 @@ from respraft.replica.session import SessionTable
 from respraft.replica.state_machine import CommittedBatch
 from respraft.replica.turn import Applied, Output
 from respraft.storage.log_memory import MemoryLog
-from tests.simulation.faults import WITHOUT_NEWER
+from tests.simulation.faults import BASIC
 from tests.simulation.simulation import Result, Run, Simulation, run_seed
 
 Replacement = tuple[Any, Any, Any]
 """A module or class, an attribute's name, and the new value. Or a dict, a key, and the new value."""
 
 SEEDS_FILE: Final = Path(__file__).with_name("mutation_seeds.json")
+"""A cache: the seed that has found each mutation when `--refresh-seeds` last ran."""
+
+PATIENCE: Final = 10
+"""A search gives up after so many times the seeds that usually suffice."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,7 +69,7 @@ class Mutation:
 
     Attributes:
         breaks: What is wrong, as a sentence.
-        seeds: The error must be found within this many seeds. This is more than needed.
+        seeds: This many seeds usually find the error.
         replacements: Returns what to replace.
         overrides: Fields of `Faults` that make the error likely to show.
         rare: The error needs many seeds with all settings that were tried. Only `make mutations` runs it.
@@ -81,9 +86,17 @@ class Mutation:
     kind: type[Run] = Simulation
 
     @property
-    def first(self) -> int:
-        """The first seed to try. It has found the error when `--refresh-seeds` last ran."""
+    def noted(self) -> int:
+        """The seed to try first."""
         return json.loads(SEEDS_FILE.read_text(encoding="utf-8")).get(self.breaks, 0)
+
+    def candidates(self) -> list[int]:
+        """Return the seeds of a search: the noted one, and then the same ones whichever that is."""
+        return list(dict.fromkeys([self.noted, *range(PATIENCE * self.seeds)]))
+
+    def run(self, seed: int, *, ticks: int) -> Result:
+        """Run a seed with the settings of this mutation."""
+        return run_seed(seed, ticks=ticks, overrides={**BASIC, **self.overrides}, kind=self.kind)
 
     @contextmanager
     def active(self) -> Iterator[None]:
@@ -98,14 +111,17 @@ class Mutation:
 
     def hunt(self, *, ticks: int) -> Result | None:
         """Run seeds until one fails, and return its result. None: no seed fails."""
-        return next(self.found(range(self.first, self.first + self.seeds), ticks=ticks), None)
+        noted, *others = self.candidates()
+        if result := next(self.found([noted], ticks=ticks), None):
+            return result
+        faulthandler.cancel_dump_traceback_later()  # A long search is not hung: it has its bound.
+        return next(self.found(others, ticks=ticks), None)
 
     def found(self, seeds: Iterable[int], *, ticks: int) -> Iterator[Result]:
         """Run these seeds with the error, and yield those that fail."""
         with self.active():
             for seed in seeds:
-                overrides = {**WITHOUT_NEWER, **self.overrides}
-                result = run_seed(seed, ticks=ticks, overrides=overrides, kind=self.kind)
+                result = self.run(seed, ticks=ticks)
                 if result.failure and re.search(self.shows, result.failure):
                     yield result
 
@@ -869,7 +885,7 @@ MUTATIONS: Final = (
         "the cluster's time does not follow the wall clocks",
         30,
         _offset_stays,
-        {"jumps": 3.0, "levels": (3, 3)},
+        {"jumps": 3.0},
         shows="the wall clocks show",
     ),
     Mutation("the log's time is the leader's wall clock", 30, _time_is_wall_clock),

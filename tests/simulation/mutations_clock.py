@@ -1,13 +1,12 @@
 """Deliberate errors in how the log's time deals with late messages."""
 
-from respraft.compat import FEATURE_LEVEL
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.raft.clock import LogClock
 from respraft.replica.wall_offset import WallOffset
 from tests.simulation.faults import RIGHT_CLOCKS
 from tests.simulation.mutations import Mutation
 
-HELD = {**RIGHT_CLOCKS, "holds": 1.0, "levels": (FEATURE_LEVEL, FEATURE_LEVEL), "nodes": 3, "clients": 1}
+HELD = {**RIGHT_CLOCKS, "holds": 1.0, "nodes": 3, "clients": 1}
 HELD |= dict.fromkeys(("loss", "cuts", "partitions", "crashes", "storage_crashes", "changes"), 0.0)
 EARLY = "a TTL from .* ms early"
 

@@ -1,6 +1,5 @@
 """Deliberate errors in what saves round trips: commits by followers, and overlapping requests."""
 
-from respraft.compat import FEATURE_LEVEL
 from respraft.config import RaftConfig
 from respraft.raft import vouching
 from respraft.replica.reads.read_barrier import ReadBarrier
@@ -9,7 +8,6 @@ from tests.simulation.mutations import Mutation
 
 APART = {
     "nodes": 3,
-    "levels": (FEATURE_LEVEL, FEATURE_LEVEL),
     "raft": RaftConfig(heartbeat_ms=40, election_timeout_ms=320),
     "distance_ms_min": 0.0,
     "uneven": 2.0,

@@ -1,12 +1,11 @@
 """Deliberate errors that leave a cluster on slow disks without a leader."""
 
-from respraft.compat import FEATURE_LEVEL
 from respraft.raft import election
 from respraft.raft.backoff import Backoff
 from respraft.replica.health import Health
 from tests.simulation.mutations import Mutation
 
-SLOW = {"nodes": 3, "slow_syncs": 7, "changes": 0.0, "wipes": 0.0, "levels": (FEATURE_LEVEL, FEATURE_LEVEL)}
+SLOW = {"nodes": 3, "slow_syncs": 7, "changes": 0.0, "wipes": 0.0}
 
 
 def _no_wait_for_slow_voters():

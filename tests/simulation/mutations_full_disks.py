@@ -9,7 +9,6 @@ from respraft.engine.executor import Executor
 from respraft.engine.scripts.scripting import Scripting
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.resp.errors import ReplyError
-from respraft.services.disk import DiskWatch
 from tests.simulation.full_disks import FullDiskSimulation
 from tests.simulation.mutations import Mutation, Replacement
 
@@ -37,10 +36,6 @@ def _scripts_ignore_a_critical_shortage() -> Sequence[Replacement]:
     return [(Scripting, "_may_add_data", may_add_data)]
 
 
-def _critical_at_every_level() -> Sequence[Replacement]:
-    return [(DiskWatch, "_is_critical", lambda self, free: 2 * free < self._config.free_bytes_min)]
-
-
 def _the_leader_takes_reports_of_learners() -> Sequence[Replacement]:
     return [(KeyspaceMachine, "from_learner", lambda _self, commands: commands)]
 
@@ -66,7 +61,6 @@ FULL_DISK_MUTATIONS: Final = tuple(
             _scripts_ignore_a_critical_shortage,
             "adds data",
         ),
-        ("a node reports a critical shortage below level 7", _critical_at_every_level, "not every release"),
         ("a learner's full disk refuses writes", _the_leader_takes_reports_of_learners, "of a learner"),
         ("a report stays expired", _an_expired_report_counts_as_standing, "leaves its report expired"),
     )

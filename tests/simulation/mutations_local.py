@@ -7,7 +7,6 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from respraft.commands.registry import lookup
-from respraft.compat import FEATURE_LEVEL
 from respraft.engine.catalog.definition import Args, Definition
 from respraft.engine.executor import Caller
 from respraft.keyspace.database import Database
@@ -31,7 +30,6 @@ from tests.simulation.mutations import Mutation, Replacement
 _OWN_SIZES: Final = {
     "nodes": 3,
     "own_sizes": True,
-    "levels": (FEATURE_LEVEL, FEATURE_LEVEL),
     "clients": 5,
     "think_ms": 60,
     "readers": 0.0,

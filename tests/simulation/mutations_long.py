@@ -4,7 +4,6 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Any, Final
 
-from respraft.compat import FEATURE_LEVEL
 from respraft.engine import state_machine
 from respraft.engine.catalog.definition import Args
 from respraft.engine.executor import Executor
@@ -23,7 +22,6 @@ from tests.simulation.mutations import Mutation, Replacement
 
 LONG: Final = {
     "nodes": 3,
-    "levels": (FEATURE_LEVEL, FEATURE_LEVEL),
     "long_writes": 0.3,
     "long_faults": 0.1,
     "long_timeout_ms": 30_000,

@@ -6,7 +6,6 @@ from zlib import crc32
 
 from msgspec.structs import replace
 
-from respraft.compat import FEATURE_LEVEL
 from respraft.config import RaftConfig
 from respraft.engine.context import Context
 from respraft.keyspace.database import Database
@@ -65,7 +64,6 @@ _KEPT: Final = {
     "state_bytes": LARGE_STATE,
     "own_sizes": True,
     "flushes": 0.0,
-    "levels": (FEATURE_LEVEL, FEATURE_LEVEL),
 }
 
 # Like `_CUTS`, and only a flush makes changes durable.
@@ -116,7 +114,7 @@ _ALL_TYPES: Final = {**_CUTS, "all_types": 0.9, "looks": 1.0}
 # Like `_TRANSFERS`, with few writes, so that two snapshots often have the same size.
 _ALIKE: Final = {**_TRANSFERS, "clients": 3, "think_ms": 100, "bundle_max": 1}
 
-RESUMES: Final = {**_TRANSFERS, "storage_crashes": 0.01, "levels": (FEATURE_LEVEL, FEATURE_LEVEL)}
+RESUMES: Final = {**_TRANSFERS, "storage_crashes": 0.01}
 """Like `_TRANSFERS`, and nodes die between two chunks."""
 
 
@@ -346,7 +344,7 @@ STATE_MUTATIONS: Final = (
         "a leader whose disk hangs goes on leading",
         30,
         lambda: [(Resignation, "look", lambda _self, _now_ms: None)],
-        {"stalls": 0.4, "levels": (FEATURE_LEVEL, FEATURE_LEVEL)},
+        {"stalls": 0.4},
         shows="its disk hangs",
     ),
 )

@@ -1,12 +1,11 @@
 """Deliberate errors in the protocol of suspect entries. See `mutations.py`."""
 
-from respraft.compat import FEATURE_LEVEL
 from respraft.replica.bad_entries.judge import Judge
 from respraft.replica.bad_entries.suspects import Suspects
 from tests.simulation.bad_entries import BadEntrySimulation
 from tests.simulation.mutations import Mutation
 
-SHORT_OUTAGES = {"levels": (FEATURE_LEVEL, FEATURE_LEVEL), "down_ms": 20, "worker_us": 5000, "loss": 0.0}
+SHORT_OUTAGES = {"down_ms": 20, "worker_us": 5000, "loss": 0.0}
 
 REPLAYS = {"nodes": 1, "changes": 0.0, "crashes": 4.0, "flushes": 0.0, "looks": 0.0, "gathered": 300}
 

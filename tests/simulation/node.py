@@ -50,10 +50,6 @@ from tests.simulation.state_disk import SimulatedAhead, SimulatedThread, Simulat
 from tests.simulation.states import SimulatedStates
 from tests.simulation.transfer import PartialState
 
-TRIALS_FROM_SEED = 120
-"""In odd seeds from this one on, nodes try their readiness, as servers do. Lower seeds are the first to find
-mutations, and more messages would move those."""
-
 
 class ProcessDied(BaseException):
     """The power failed during a step. No `except Exception` in the product may survive that."""
@@ -383,7 +379,7 @@ class SimulatedNode:
             core=self.core,
             machine=self.machine,
         )
-        if world.seed >= TRIALS_FROM_SEED and world.seed % 2 == 1:
+        if world.seed % 2:  # The node tries its readiness, as a server does.
             self.replica.readiness.start()
         self.before_turns()
         self.up, self.paused, self.write = True, False, None

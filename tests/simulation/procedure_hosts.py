@@ -17,7 +17,7 @@ import msgspec
 
 from respraft.cli.shard.groups import LEASE_MS
 from respraft.commands.registry import KEYSPACE, lookup
-from respraft.compat import FEATURE_LEVEL
+from respraft.compat import CURRENT, FEATURE_LEVEL
 from respraft.engine.catalog.definition import Args, Kind
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.exit_codes import Failed
@@ -151,7 +151,7 @@ class Site:
             site=self,
             groups=self.groups,
             accounts=SimpleNamespace(has_caught_up=lambda: True),
-            compat=SimpleNamespace(has_commands_of=lambda _level: True),
+            compat=CURRENT,
             config=SimpleNamespace(
                 node=SimpleNamespace(group=0, sharded=self.needs_map),
                 client=SimpleNamespace(standalone=False),

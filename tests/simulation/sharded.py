@@ -27,7 +27,7 @@ from typing import Any, Final
 from msgspec import msgpack
 from msgspec.structs import replace
 
-from respraft.compat import FEATURE_LEVEL, at_level
+from respraft.compat import FEATURE_LEVEL
 from respraft.config import TICK_MS, MemberConfig
 from respraft.engine.effect_types import Message
 from respraft.engine.effects import FOR_ALL_GROUPS, MAP_CHANGED, MESSAGE
@@ -284,8 +284,7 @@ class RaftGroup(Simulation):
         move, cluster = self.slots and self.slots.map.move, self.cluster
         if reply == 1 and command[1] == b"STAGE":
             frozen = msgpack.decode(command[2], type=Move)
-            counts = frozen.time_ms and at_level(self.reference.level).outlasts_hung_targets
-            lead_ms = self._time_ms - frozen.time_ms if counts else math.inf
+            lead_ms = self._time_ms - frozen.time_ms if frozen.time_ms else math.inf
             cluster.keys.leads_ms.setdefault((frozen.origins, frozen.number), lead_ms)
         if reply != 1 or move is None:
             return

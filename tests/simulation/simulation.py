@@ -20,7 +20,6 @@ from pathlib import Path
 from typing import Any, Final, Protocol
 from unittest.mock import patch
 
-from respraft.compat import at_level
 from respraft.config import (
     TICK_MS,
     ClientConfig,
@@ -82,6 +81,7 @@ from tests.simulation.reference import Reference
 from tests.simulation.trace import LINES_KEPT, Trace
 from tests.simulation.transfer import CHUNKS_MAX
 from tests.simulation.turns import Turns
+from tests.simulation.version import fixed_version
 from tests.simulation.workers import Worker, feed
 from tests.support.accounts import Accounts
 from tests.support.elements import Elements
@@ -182,6 +182,7 @@ def failure_of(run: Callable[[], None], of_run: sizes.Sizes) -> str:
         # There are no other threads to give way to.
         with (
             sizes.of_a_run(of_run),
+            fixed_version(),
             patch.object(flusher, "give_way", lambda: None),
             patch.object(long_reads, "error_of", lambda *_: DROPPED),
         ):
@@ -411,9 +412,7 @@ class Simulation:
         self.wait(most_ms, lambda: self.liveness.leader(members))
         stalled = self.nodes[members[0].core.leader]
         others = [node for node in members if node is not stalled]
-        if not stalled.core.quorum.has_quorum([node.id for node in others]) or not all(
-            at_level(node.level).reports_health for node in members
-        ):
+        if not stalled.core.quorum.has_quorum([node.id for node in others]):
             return
         stalled.hangs.begin(self.rng.choice(stalls.PARTS))
         self.wait(

@@ -3,7 +3,6 @@
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from respraft.compat import at_level
 from respraft.raft.clock import PATIENCE_MS
 from respraft.raft.ready import Role
 from respraft.replica.health import RECOVERY_MS, STALL_MS
@@ -26,14 +25,9 @@ def replace_leader(world: Simulation) -> None:
     """Require a leader that commits and stays, although the disks stay slow. Then end the fault."""
     faults, members = world.faults, world.members()
     sync_ms = faults.slow_syncs * faults.raft.election_timeout_ms
-    all_report = all(at_level(node.level).reports_health for node in members)
-    all_stall = all_report and faults.stalls and faults.slow_syncs > STALLS_ABOVE
+    all_stall = faults.stalls and faults.slow_syncs > STALLS_ABOVE
     if all_stall:
         sync_ms = STALL_MS + 500
-    elif not all_report:
-        # A stalled node leaves elections to peers of releases without reports, which never abstain. Here
-        # they would, because they run the present code.
-        sync_ms = min(sync_ms, STALL_MS - 500)
     world.say(f"each sync takes {sync_ms} ms")
     for node in members:
         node.hangs.extra_us = 1000 * sync_ms

@@ -4,7 +4,6 @@ import random
 import sys
 from typing import TYPE_CHECKING, Final
 
-from respraft.compat import at_level
 from respraft.raft.message import Index
 from respraft.replica import retention
 from respraft.replica.compaction import ENTRY_BYTES
@@ -31,12 +30,7 @@ class Space:
     def cut(self, index: Index) -> None:
         """With much data and room, a node removes no entry that a member could have continued from."""
         node, world = self._node, self._node.world
-        if (
-            world.faults.state_bytes < LARGE_STATE
-            or self.was_full
-            or self.was_told_to_compact
-            or not at_level(min(world.faults.levels)).reports_health
-        ):
+        if world.faults.state_bytes < LARGE_STATE or self.was_full or self.was_told_to_compact:
             return
         # A new member of the library begins with a snapshot, whatever the log has.
         first = max(node.core.log.base.index, int(node.core.withholds_first_entry))

@@ -25,9 +25,6 @@ if TYPE_CHECKING:
 
 SECOND_US: Final = 1_000_000
 
-VOUCHES_FROM_LEVEL: Final = 8
-"""A node with a lower level stands for a release that resumes no snapshot."""
-
 
 class SimulatedStates(States):
     """The state thread of one life, and the snapshots that this life sends."""
@@ -124,14 +121,7 @@ class SimulatedStates(States):
     ) -> None:
         node, rng = self._node, self._node.world.rng
         files = files_of(snapshot, pieces=3)
-        offer = Offer(
-            node.id,
-            rng.getrandbits(62),
-            term,
-            index,
-            sizes_of(files),
-            vouches=node.level >= VOUCHES_FROM_LEVEL,
-        )
+        offer = Offer(node.id, rng.getrandbits(62), term, index, sizes_of(files), vouches=True)
         Sending(node, peer, offer, files, ended).connect()
 
     def _brought(self, peer: NodeId, index: Index, arrived: bool) -> None:

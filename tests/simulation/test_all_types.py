@@ -11,6 +11,7 @@ from respraft.compat import FEATURE_LEVEL
 from respraft.engine.catalog.definition import INTERNAL, Kind
 from respraft.resp.errors import ReplyError
 from tests.simulation import all_types
+from tests.simulation.faults import BASIC
 from tests.simulation.simulation import Simulation
 from tests.unit.commands.keyspace import Keyspace
 
@@ -70,8 +71,10 @@ def test_a_new_line_leaves_the_other_commands_as_they_are() -> None:
 
 
 def test_a_new_line_does_not_move_the_faults_of_a_seed(monkeypatch: pytest.MonkeyPatch) -> None:
+    overrides = {"nodes": 3, "all_types": 0.9, "think_ms": 20, "loss": 0.0, "resets": 10.0}
+
     def run() -> tuple[str, list[tuple[int, str]]]:
-        simulation = Simulation(1, ticks=200, overrides={"all_types": 0.9, "crashes": 2.0, "cuts": 2.0})
+        simulation = Simulation(0, ticks=100, overrides=BASIC | overrides)
         return simulation.run().trace_digest, simulation.chaos.struck
 
     trace, faults = run()

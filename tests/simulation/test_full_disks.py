@@ -1,35 +1,24 @@
-"""On nearly full disks no transaction or script is torn, and the simulator finds deliberate errors."""
+"""On nearly full disks no transaction or script is torn."""
 
-from collections import Counter
+from functools import partial
 
 import pytest
 
 from respraft.engine import disk_full
 from tests.simulation.full_disks import FullDiskSimulation
-from tests.simulation.mutations import Mutation
-from tests.simulation.mutations_full_disks import FULL_DISK_MUTATIONS
-from tests.simulation.simulation import TICKS, run_seed
+from tests.simulation.search import run_until
+from tests.simulation.simulation import run_seed
 
 pytestmark = pytest.mark.slow
 
+run = partial(run_seed, kind=FullDiskSimulation, overrides={"stalls": 0.0, "slow_syncs": 0})
+
 
 def test_clusters_with_nearly_full_disks_pass_all_checks() -> None:
-    results = [run_seed(seed, kind=FullDiskSimulation) for seed in range(10)]
-    for result in results:
-        assert result.passed, "\n".join([f"seed {result.seed}", *result.last_events[-30:]])
-    # If too little happens, the checkers cannot find errors.
-    counts = sum((result.full_disks for result in results), Counter())
-    assert counts.keys() == {"adds refused", "moves refused", "moves run", "full learners"}
+    wanted = {"adds refused", "moves refused", "moves run", "full learners"}
+    run_until(wanted, run, lambda result: result.full_disks)
 
 
 def test_a_full_disk_is_reported_again_if_its_report_expires_early(monkeypatch) -> None:
     monkeypatch.setattr(disk_full, "LASTS_MS", 50)  # The log's time seldom jumps.
-    results = [run_seed(seed, kind=FullDiskSimulation) for seed in range(4)]
-    assert all(result.passed for result in results)
-    assert sum(result.full_disks["expired reports repeated"] for result in results)
-
-
-@pytest.mark.release
-@pytest.mark.parametrize("mutation", FULL_DISK_MUTATIONS, ids=lambda mutation: mutation.breaks)
-def test_the_simulator_finds_the_mutation_of_full_disks(mutation: Mutation) -> None:
-    assert mutation.hunt(ticks=TICKS) is not None, f"not found in {mutation.seeds} seeds"
+    run_until({"expired reports repeated"}, run, lambda result: result.full_disks)

@@ -1,43 +1,45 @@
-"""The simulator meets each fault at each step of a long write, and each verdict."""
+"""The simulator meets each fault at each step of a long write, each verdict, and bad entries."""
 
+from functools import partial
 from itertools import product
 
 import pytest
 
 from respraft.replica.state_machine import Verdict
 from tests.simulation.bad_entries import BadEntrySimulation
-from tests.simulation.faults import WITHOUT_NEWER
+from tests.simulation.faults import BASIC
 from tests.simulation.long_commands import FAULTS, Step
-from tests.simulation.mutations_long import LONG, REPLY_MUTATIONS
-from tests.simulation.simulation import run_seed
+from tests.simulation.mutations_long import LONG
+from tests.simulation.search import run_until
+from tests.simulation.simulation import Result, run_seed
+
+
+def _with_faults(seed: int, base=BASIC, **options) -> Result:
+    overrides = {**LONG, "long_reads": 0.1, "long_faults": 0.3, "long_timeout_ms": (30_000, 20)[seed % 2]}
+    return run_seed(seed, overrides=base | overrides, **options)
 
 
 @pytest.mark.slow
+def test_long_writes_with_faults_at_each_step_pass_all_checks():
+    def seen(result):
+        return [part for step_and_fault in result.long_faults for part in step_and_fault]
+
+    run_until({*Step, *FAULTS}, partial(_with_faults, ticks=250), seen, least=2)
+
+
+@pytest.mark.release
 def test_each_fault_at_each_step_passes_all_checks():
-    faults, verdicts = set(product(Step, FAULTS)), set(Verdict) - {Verdict.ENDED_NODE}
-    for seed in range(40):
-        overrides = {**LONG, "long_reads": 0.1, "long_faults": 0.3, "long_timeout_ms": (30_000, 20)[seed % 2]}
-        result = run_seed(seed, overrides=overrides)
-        assert result.passed, f"seed {seed}: {result.failure or result.undecided}"
-        faults -= result.long_faults
-        verdicts -= set(result.verdicts)
-        if not faults and not verdicts:
-            return
-    pytest.fail(f"never seen: {faults | verdicts}")
+    wanted = {*product(Step, FAULTS), *Verdict} - {Verdict.ENDED_NODE}
+    run_until(wanted, partial(_with_faults, base={}), lambda result: [*result.long_faults, *result.verdicts])
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("mutation", REPLY_MUTATIONS, ids=lambda mutation: mutation.breaks)
-def test_the_run_that_finds_a_wrong_reply_passes_without_the_mutation(mutation):
-    result = run_seed(mutation.first, overrides={**WITHOUT_NEWER, **mutation.overrides})
-    assert result.passed, result.failure or result.undecided
+def test_bad_entries_are_dropped_or_kept():
+    run = partial(run_seed, overrides=BASIC | {"nodes": 3, "down_ms": 20}, kind=BadEntrySimulation)
+    run_until({"DROP", "KEEP"}, run, lambda result: result.suspects, least=2)
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_a_write_whose_workers_end_all_nodes_is_dropped():
-    for seed in range(1, 40):
-        result = BadEntrySimulation(seed, overrides=LONG).run()
-        assert result.passed, f"seed {seed}: {result.failure or result.undecided}"
-        if Verdict.ENDED_NODE in result.verdicts:
-            return
-    pytest.fail("no write has ended all nodes")
+    run = partial(run_seed, overrides=LONG, kind=BadEntrySimulation)
+    run_until({Verdict.ENDED_NODE}, run, lambda result: result.verdicts)

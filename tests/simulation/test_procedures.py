@@ -1,35 +1,18 @@
-"""The procedures of `respraft shard` pass all checks among disasters, and deliberate errors are found."""
+"""The procedures of `respraft shard` pass all checks among disasters."""
 
-from collections import Counter
+from functools import partial
 
-import pytest
-
-from tests.simulation.mutations import Mutation
-from tests.simulation.mutations_procedures import PROCEDURE_MUTATIONS
 from tests.simulation.procedures import ProcedureSimulation
-from tests.simulation.simulation import TICKS, run_seed
+from tests.simulation.search import run_until
+from tests.simulation.simulation import run_seed
+
+run = partial(run_seed, kind=ProcedureSimulation)
 
 
 def test_interrupted_procedures_leave_one_owner_and_all_writes() -> None:
-    results = [run_seed(seed, kind=ProcedureSimulation) for seed in range(10)]
-    for result in results:
-        assert result.passed, "\n".join([f"seed {result.seed}", *result.last_events[-30:], result.failure])
-    ran = sum([result.procedures for result in results], Counter[str]())
-    assert ran.keys() >= {
-        "create",
-        "enable",
-        "add",
-        "remove",
-        "repair",
-        "resume",
-        "interrupted",
-        "set back",
-        "old group",
-    }
-    assert run_seed(0, kind=ProcedureSimulation).trace_digest == results[0].trace_digest
+    wanted = {"create", "enable", "add", "remove", "repair", "resume", "interrupted", "set back", "old group"}
+    run_until(wanted, run, lambda result: result.procedures, least=5)
 
 
-@pytest.mark.release
-@pytest.mark.parametrize("mutation", PROCEDURE_MUTATIONS, ids=lambda mutation: mutation.breaks)
-def test_the_simulator_finds_the_mutation_of_ownership(mutation: Mutation) -> None:
-    assert mutation.hunt(ticks=TICKS) is not None, f"not found in {mutation.seeds} seeds"
+def test_a_seed_gives_the_same_trace_again() -> None:
+    assert run(0).trace_digest == run(0).trace_digest

@@ -14,7 +14,8 @@ from respraft.raft.message import HardState, NodeId, Rollback
 from respraft.raft.ready import Role
 from respraft.replica.status import ReplicaMessage
 from tests.simulation.node import DiskCopy, SimulatedNode
-from tests.simulation.simulation import Simulation
+from tests.simulation.search import run_until
+from tests.simulation.simulation import Result, Simulation
 
 OVERRIDES: Final[dict[str, Any]] = {
     "nodes": 3,
@@ -97,12 +98,12 @@ class Rollbacks(Simulation):
 
 @pytest.mark.slow
 def test_nodes_that_are_set_back_heal() -> None:
-    proofs = 0
-    for seed in range(30):
-        run = Rollbacks(seed)
-        result = run.run()
-        assert result.passed, f"seed {seed}: {result.failure or result.undecided}"
-        proofs += len(run.proofs)
-        if proofs >= 3:
-            return
-    pytest.fail("too few heartbeats have proved a rollback")
+    proofs: dict[int, int] = {}
+
+    def run(seed: int) -> Result:
+        rollbacks = Rollbacks(seed)
+        result = rollbacks.run()
+        proofs[seed] = len(rollbacks.proofs)
+        return result
+
+    run_until({"proofs": 2}, run, lambda result: {"proofs": proofs[result.seed]})

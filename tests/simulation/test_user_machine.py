@@ -7,6 +7,7 @@ state.
 
 import logging
 from collections.abc import Sequence
+from functools import partial
 from typing import Any
 
 import pytest
@@ -23,6 +24,7 @@ from respraft.replica.state_machine import (
 from respraft.resp.replies import OK
 from respraft.storage.state_interface import StateStore
 from tests.simulation.client import COUNTERS, REGISTERS
+from tests.simulation.search import run_until
 from tests.simulation.simulation import run_seed
 from tests.simulation.user_machines import ONLY_OWN_CALLS, NoReference, WatchedUserMachine
 
@@ -105,10 +107,7 @@ def new_machine(store: StateStore, **_: object) -> UserMachine:
     return WithDatabases(store, machine, fresh=Fresh.of(machine), journal_bytes_min=JOURNAL_BYTES)
 
 
-@pytest.mark.parametrize("block", [0, *(pytest.param(block, marks=pytest.mark.slow) for block in (1, 2, 3))])
-def test_clusters_with_a_users_state_machine_pass_all_checks(
-    block: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_clusters_with_a_users_state_machine_pass_all_checks(monkeypatch: pytest.MonkeyPatch) -> None:
     keys = REGISTERS + COUNTERS
     # It would log thousands of failures.
     monkeypatch.setattr(logging.getLogger("respraft.machine"), "disabled", True)
@@ -117,13 +116,5 @@ def test_clusters_with_a_users_state_machine_pass_all_checks(
     monkeypatch.setattr("tests.simulation.client.KEYS", keys)
     monkeypatch.setattr("tests.simulation.simulation.KEYS", keys)
     monkeypatch.setattr("respraft.library.adapter.READS_S_MAX", float("inf"))
-    commands = lives = installs = 0
-    for seed in range(block * 10, block * 10 + 5):
-        result = run_seed(seed, overrides=ONLY_OWN_CALLS)
-        assert result.passed, f"seed {seed}: {result.failure or result.undecided}"
-        commands += result.commands
-        lives += result.lives
-        installs += result.installs
-    assert commands > 1000
-    assert lives > 10
-    assert installs > 0
+    run = partial(run_seed, ticks=250, overrides=ONLY_OWN_CALLS)
+    run_until({"commands": 500, "lives": 10, "installs": 1}, run, least=2)

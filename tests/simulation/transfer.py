@@ -49,9 +49,6 @@ LOOK_US: Final = 20_000
 CHUNKS_MAX: Final = 12
 """Approximate number of chunks of a snapshot. More chunks give more opportunities for faults."""
 
-CRASHES_FROM_SEED: Final = 170
-"""From this seed on, receivers often die between two chunks. Lower seeds are the first to find mutations."""
-
 
 def files_of(snapshot: bytes, pieces: int) -> dict[str, bytes]:
     """Return a snapshot as files. One of them is empty."""
@@ -383,7 +380,7 @@ class Arriving:
         assert len(content) >= write.offset, "the bytes are written in order"
         content[write.offset : write.offset + len(write.data)] = write.data
         known.writing = False
-        node.storage_point(node.world.faults.opening_crashes / 3 * (node.world.seed >= CRASHES_FROM_SEED))
+        node.storage_point(node.world.faults.opening_crashes / 3)
         ack = known.receiver.written()
         known.answer(ack if known.connection is connection else known.receiver.accept())
         if known.receiver.complete:

@@ -11,7 +11,6 @@ from unittest.mock import patch
 
 from respraft.backup import new_cluster
 from respraft.backup.points import history_of
-from respraft.compat import FEATURE_LEVEL
 from respraft.config import Config, RaftConfig
 from respraft.config.schema import BackupConfig
 from respraft.node.driver import REST_TICKS_MAX
@@ -25,7 +24,7 @@ from respraft.replica.status import ReplicaMessage
 from respraft.services.backups.archiver import Confirmed
 from respraft.status.node_view import BackupStatus
 from tests.simulation.clock import Schedule
-from tests.simulation.faults import RIGHT_CLOCKS, WITHOUT_NEWER
+from tests.simulation.faults import BASIC, RIGHT_CLOCKS
 from tests.simulation.log_disk import open_disk_log
 from tests.simulation.machine import DROPPED, Batch, encoded
 from tests.simulation.node import SimulatedNode
@@ -38,13 +37,12 @@ from tests.simulation.simulation import Simulation
 from tests.simulation.state_disk import StateDisk
 
 CALM: Final[Mapping[str, Any]] = {
-    **WITHOUT_NEWER,
+    **BASIC,
     **RIGHT_CLOCKS,
     **dict.fromkeys((*THINNED, "repeat", "flushes", "broken_transfers", "garbled"), 0.0),
     **dict.fromkeys(("long_faults", "worker_failures"), 0.0),
     "nodes": 1,
     "raft": RaftConfig(),
-    "levels": (FEATURE_LEVEL, FEATURE_LEVEL),
     "rest_ticks_max": REST_TICKS_MAX,
     "clients": 0,
     "in_order": True,

@@ -1,44 +1,34 @@
-"""Simulated clusters can be restored among faults, and deliberate errors are found."""
+"""Simulated clusters can be restored among faults."""
 
-from collections import Counter
+from functools import partial
 
 import pytest
 
-from tests.simulation.mutations import Mutation
-from tests.simulation.mutations_restores import RESTORE_MUTATIONS
 from tests.simulation.restores.accidents import AccidentSimulation
 from tests.simulation.restores.run import RestoreSimulation
-from tests.simulation.simulation import TICKS, run_seed
-
-FOUND_BUGS = (12, 208, 278, 542, 1039, 1974)
+from tests.simulation.search import run_until
+from tests.simulation.simulation import Run, run_seed
 
 
 def test_each_listed_point_is_restored() -> None:
-    results = [run_seed(seed, kind=RestoreSimulation) for seed in (0, 1, 9, 278)]
-    for result in results:
-        assert result.passed, "\n".join([f"seed {result.seed}", *result.last_events[-30:], result.failure])
-    ran = sum([result.restores for result in results], Counter[str]())
-    assert ran.keys() >= {"restores", "advised points", "deletions", "presumed quiet", "restored clusters"}
-    assert run_seed(0, kind=RestoreSimulation).trace_digest == results[0].trace_digest
-
-
-def test_green_means_safe_after_accidents() -> None:
-    results = [run_seed(seed, kind=AccidentSimulation) for seed in (*range(8), 261, 318)]
-    for result in results:
-        assert result.passed, "\n".join([f"seed {result.seed}", *result.last_events[-30:], result.failure])
-    ran = sum([result.restores for result in results], Counter[str]())
-    assert ran.keys() >= {"branches", "answers", "green restores"}
-    assert run_seed(0, kind=AccidentSimulation).trace_digest == results[0].trace_digest
+    wanted = {"restores", "advised points", "deletions", "restored clusters"}
+    run_until(wanted, partial(run_seed, kind=RestoreSimulation), lambda result: result.restores, least=2)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [*range(2, 6), *FOUND_BUGS])
-def test_a_further_seed_passes(seed: int) -> None:
-    result = run_seed(seed, kind=RestoreSimulation)
-    assert result.passed, "\n".join([*result.last_events[-30:], result.failure])
+def test_a_quiet_group_is_restored_to_a_time_behind_its_archive() -> None:
+    def run(seed: int):
+        return run_seed(100 + seed, kind=RestoreSimulation)
+
+    run_until({"presumed quiet"}, run, lambda result: result.restores, least=3)
 
 
-@pytest.mark.release
-@pytest.mark.parametrize("mutation", RESTORE_MUTATIONS, ids=lambda mutation: mutation.breaks)
-def test_the_simulator_finds_the_mutation_of_restores(mutation: Mutation) -> None:
-    assert mutation.hunt(ticks=TICKS) is not None, f"not found in {mutation.seeds} seeds"
+def test_green_means_safe_after_accidents() -> None:
+    wanted = {"branches", "answers", "green restores"}
+    run_until(wanted, partial(run_seed, kind=AccidentSimulation), lambda result: result.restores, least=4)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", [RestoreSimulation, AccidentSimulation])
+def test_a_seed_gives_the_same_trace_again(kind: type[Run]) -> None:
+    assert run_seed(0, kind=kind).trace_digest == run_seed(0, kind=kind).trace_digest
