@@ -14,23 +14,32 @@ from tests.explore.outcome import Fault, Outcome
 pytestmark = pytest.mark.slow
 
 STATES_MAX: Final = 150_000
+FIRST_STATES: Final = 2_000
+"""Of each scene, outside the stage `release`. They are the ones with the fewest steps."""
 
 LOST: Final = "after a power loss"
 STALE: Final = "a read runs at entry"
 TWO_LEADERS: Final = "has two leaders"
 
 
-def search(name: str, *more: Event) -> Outcome:
+def search(name: str, *more: Event, states_max: int = STATES_MAX) -> Outcome:
     scene = ORDER_SCENES[name]
     bounds = replace(scene.bounds, budget=(*scene.bounds.budget, *more))
-    return OrderSearch(scene, bounds).run(lambda states: states >= STATES_MAX)
+    return OrderSearch(scene, bounds).run(lambda states: states >= states_max)
 
 
+@pytest.mark.parametrize("scene", ORDER_SCENES)
+def test_no_short_order_breaks_an_invariant(scene: str) -> None:
+    search(scene, states_max=FIRST_STATES)
+
+
+@pytest.mark.release
 @pytest.mark.parametrize("scene", ORDER_SCENES)
 def test_no_order_breaks_an_invariant(scene: str) -> None:
     assert search(scene).is_complete, "the scene has grown: does a new field belong in node_state.IGNORED?"
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("mistake", "scene", "more", "shows"),
     [

@@ -15,24 +15,28 @@ pytestmark = pytest.mark.slow
 
 SAMPLE: Final = 250
 """Cases of a scene that has more. `make explore` runs all."""
+SMALL_SAMPLE: Final = 10
+"""The same outside the stage `release`."""
 
 STUCK: Final = "a quorum commits nothing"
 COUNTED: Final = "from another directory"
 
 
-def check(scene: str) -> None:
+def check(scene: str, sample: int = SAMPLE) -> None:
     stages = Stages(QUORUM_SCENES[scene])
     cases = stages.cases()
     assert any(case.must_commit for case in cases)
     random.Random(0).shuffle(cases)
-    check_cases(stages, cases, lambda count: count >= SAMPLE)
+    check_cases(stages, cases, lambda count: count >= sample)
 
 
+@pytest.mark.parametrize("sample", [SMALL_SAMPLE, pytest.param(SAMPLE, marks=pytest.mark.release)])
 @pytest.mark.parametrize("scene", QUORUM_SCENES)
-def test_a_quorum_that_returns_commits(scene: str) -> None:
-    check(scene)
+def test_a_quorum_that_returns_commits(scene: str, sample: int) -> None:
+    check(scene, sample)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("mistake", "scene", "shows"),
     [
