@@ -12,8 +12,8 @@ Read the modules in this order: `faults` (what a seed draws), `simulation` (the 
 (deliberate errors that the checkers must find). `operator.py` requests changes of the members and leadership
 transfers. `states.py` simulates flushes and transfers of snapshots. `sizes.py` and `habits.py` make the nodes
 differ, and `reference.py` checks that no result shows it. `workers.py` has the blocked clients, and
-`queues.py` their model.
+`queues.py` their model. Tests run seeds with `search.py`.
 
-To add a fault, add a field to `Faults` and a method to `Chaos`. Add a checker for the property that the fault
-may break, and a mutation that this checker must find.
+To add a fault, add a field to `Faults`, its `CHOICES`, and a method to `Chaos`. Add a checker for the
+property that the fault may break, and a mutation that this checker must find.
 """

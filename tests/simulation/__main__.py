@@ -28,6 +28,7 @@ from tests.simulation.mutations_commands import COMMAND_MUTATIONS
 from tests.simulation.mutations_distance import DISTANCE_MUTATIONS
 from tests.simulation.mutations_elections import ELECTION_MUTATIONS
 from tests.simulation.mutations_full_disks import FULL_DISK_MUTATIONS
+from tests.simulation.mutations_levels import LEVEL_MUTATIONS
 from tests.simulation.mutations_library import LIBRARY_MUTATIONS
 from tests.simulation.mutations_local import LOCAL_MUTATIONS
 from tests.simulation.mutations_long import LONG_MUTATIONS
@@ -46,6 +47,7 @@ from tests.simulation.restores.accidents import AccidentSimulation
 from tests.simulation.restores.run import RestoreSimulation
 from tests.simulation.sharded import MovingSimulation, ShardedSimulation
 from tests.simulation.simulation import TICKS, Result, Run, Simulation, run_seed
+from tests.simulation.stopped import StoppedSimulation
 
 PROGRESS_S: Final = 0.5
 EVENTS_OF_A_FAILURE: Final = 40
@@ -72,6 +74,7 @@ ALL_MUTATIONS: Final = (
     *RESTORE_MUTATIONS,
     *FULL_DISK_MUTATIONS,
     *LIBRARY_MUTATIONS,
+    *LEVEL_MUTATIONS,
 )
 KINDS: Final[dict[str, type[Run]]] = {
     "conformance": RecordedSimulation,
@@ -86,11 +89,12 @@ KINDS: Final[dict[str, type[Run]]] = {
     "full_disks": FullDiskSimulation,
     "library": LibrarySimulation,
     "bad_entries": BadEntrySimulation,
+    "stopped": StoppedSimulation,
 }
 """By their options."""
 SHARDED_EVERY: Final = 10
 """Without an option, one in so many seeds also runs as a sharded cluster, with bad entries, with full
-disks, and with the library."""
+disks, with the library, and from old data."""
 
 
 def main() -> int:
@@ -116,6 +120,7 @@ def main() -> int:
     kinds.add_argument("--full-disks", action="store_true", help="run transactions on nearly full disks")
     kinds.add_argument("--library", action="store_true", help="run typed state machines in mixed versions")
     kinds.add_argument("--bad-entries", action="store_true", help="add entries that hang or crash nodes")
+    kinds.add_argument("--stopped", action="store_true", help="stop an old release whole, and start this one")
     kinds.add_argument(
         "--conformance", action="store_true", help="also compare each step of the core with a model of Raft"
     )
@@ -137,6 +142,7 @@ def main() -> int:
             ("with bad entries:", BadEntrySimulation),
             ("with full disks:", FullDiskSimulation),
             ("with the library:", LibrarySimulation),
+            ("from old data:", StoppedSimulation),
         ):
             print(title)
             verdicts.append(_all(seeds[::SHARDED_EVERY], arguments.ticks, arguments.jobs, other))
@@ -185,6 +191,7 @@ def _many(results: Iterable[Result], count: int, ticks: int) -> int:
     full_disks: Counter[str] = Counter()
     library: Counter[str] = Counter()
     suspects: Counter[str] = Counter()
+    stopped: Counter[str] = Counter()
     crashes: Counter[object] = Counter()
     start_s = said_s = time.monotonic()
     for done, result in enumerate(results, start=1):
@@ -211,6 +218,7 @@ def _many(results: Iterable[Result], count: int, ticks: int) -> int:
         restores += result.restores
         full_disks += result.full_disks
         library += result.library
+        stopped += result.stopped
         moves += result.moves
         crashes += result.move_crashes
         if time.monotonic() - said_s > PROGRESS_S or done == count:
@@ -234,6 +242,7 @@ def _many(results: Iterable[Result], count: int, ticks: int) -> int:
         ("backups", restores),
         ("on nearly full disks", full_disks),
         ("library", library),
+        ("old data", stopped),
     ):
         if counts:
             print(f"{title}:", ", ".join(f"{count} {name}" for name, count in sorted(counts.items())))

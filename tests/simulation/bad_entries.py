@@ -16,7 +16,7 @@ from typing import NamedTuple
 from unittest.mock import patch
 
 from respraft.commands.registry import lookup
-from respraft.compat import at_level
+from respraft.compat import LIVE_LEVEL_MIN
 from respraft.engine import quarantine
 from respraft.engine.long.writes import NO_LIMIT
 from respraft.keyspace.settings import DEFAULTS, QUARANTINE_TIME
@@ -232,10 +232,7 @@ class BadEntrySimulation(Simulation):
 
     def _draw(self, in_upkeep):
         rng = self._own_rng
-        if (
-            not (self._is_faulty and at_level(self.reference.level).drops_bad_entries)
-            or rng.random() >= self._share
-        ):
+        if not self._is_faulty or self.reference.level < LIVE_LEVEL_MIN or rng.random() >= self._share:
             return None
         kinds = ["some nodes"] * 3 + ["event loops", "replays"] + ["final"] * 3
         victims = rng.getrandbits(32) | rng.getrandbits(32)

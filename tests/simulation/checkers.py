@@ -11,6 +11,7 @@ from typing import Final
 
 from msgspec import msgpack
 
+from respraft.compat import LIVE_LEVEL_MIN
 from respraft.keyspace.indexes import Definition
 from respraft.keyspace.rows.ordered_map import end_of
 from respraft.keyspace.rows.record import (
@@ -44,10 +45,12 @@ from respraft.replica.compaction import ENTRY_BYTES
 from respraft.replica.membership.conf_change import Action, AddMember, DemoteMember, PromoteMember, SetMembers
 from respraft.replica.membership.reconfiguration import ChangeDone
 from respraft.replica.payload import (
+    KIND_LEVEL,
     KIND_LONG,
     KIND_OPEN,
     KIND_VERDICT,
     has_commands,
+    kind_of,
     parse_commands,
     parse_header,
     size_of,
@@ -800,6 +803,34 @@ class Linearizability:
             for each in sorted(shortest_violation(operations), key=lambda each: each.invoked)[-30:]
         ]
         return "\n".join([f"no order explains the replies of {key.decode()}:", *lines])
+
+
+class LiveLevel:
+    """No command is proposed or answered below the level that all peers of a node must support.
+
+    A node that supports less stands for an old release, and serves at its own level.
+    """
+
+    def __init__(self) -> None:
+        self._committed = 1
+
+    def committed(self, entry: Entry) -> None:
+        """An entry is committed."""
+        if kind_of(entry) == KIND_LEVEL:
+            self._committed = max(self._committed, parse_header(entry.payload)[1])
+
+    def appended(self, node: SimulatedNode, entry: Entry) -> None:
+        """A leader has created an entry. The node that has sent its commands may be ahead of the leader."""
+        if has_commands(kind_of(entry)):
+            self._check(node, self._committed)
+
+    def serves(self, node: SimulatedNode) -> None:
+        """A node answers commands, or sends them to the leader."""
+        self._check(node, node.replica.compat.level)
+
+    @staticmethod
+    def _check(node: SimulatedNode, level: int) -> None:
+        assert level >= min(LIVE_LEVEL_MIN, node.level), f"n{node.id} serves clients at level {level}"
 
 
 class Unserved(AssertionError):

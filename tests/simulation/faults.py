@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 from math import inf
 from typing import Any, Final
 
-from respraft.compat import FEATURE_LEVEL
+from respraft.compat import FEATURE_LEVEL, LIVE_LEVEL_MIN
 from respraft.config import READ_MODES, TICK_MS, RaftConfig
 from respraft.config.values import AUTOMATIC
 from respraft.node.driver import REST_TICKS_MAX
@@ -22,7 +22,7 @@ from respraft.raft.state import DISTANCE_MS_MIN
 SIZES: Final = (1, 2, 3, 3, 3, 3, 4, 5, 5, 7)
 
 PRESENT: Final = (FEATURE_LEVEL, FEATURE_LEVEL)
-LEVELS: Final = (*[PRESENT] * 5, *[(FEATURE_LEVEL - 1, FEATURE_LEVEL)] * 2, (FEATURE_LEVEL - 1,) * 2)
+LEVELS: Final = (*[PRESENT] * 5, *[(LIVE_LEVEL_MIN, FEATURE_LEVEL)] * 2, (LIVE_LEVEL_MIN,) * 2)
 """Choices for `Faults.levels`: the present release, an upgrade without a stop, and a level that is held."""
 
 LARGE_STATE: Final = 100 << 30

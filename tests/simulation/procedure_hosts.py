@@ -236,9 +236,9 @@ class _Host(Groups):
             ownership=Ownership(needs_map=site.needs_map, is_claimed=site.is_claimed),
             slots=lambda: site.slots,
             status=site.status,
+            store_claim=lambda: setattr(site, "is_claimed", True),
         )
         self.when_changed = site._slots_changed
-        self.store_claim = lambda: setattr(site, "is_claimed", True)
         self._room, self._paused, self._woken = site, {}, set()
         self.standing()  # As a server does in each turn.
 

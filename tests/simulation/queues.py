@@ -6,7 +6,7 @@ one of the states between its call and its reply. As in Redis, a client that is 
 
 * It ignores keys of another type.
 * If one entry fills several of its keys, it may be served from any of them.
-* Below feature level 3, XREADGROUP gets UNBLOCKED when its stream goes.
+* XREADGROUP may get UNBLOCKED when its stream goes.
 
 Each element is pushed once. So a reply with elements identifies the step of the log that took them.
 """

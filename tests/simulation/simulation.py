@@ -53,6 +53,7 @@ from respraft.raft.ready import LogWrite, Ready, Role
 from respraft.replica.answer import Answer
 from respraft.replica.health import RECOVERY_MS
 from respraft.replica.message import ForwardRequest
+from respraft.replica.payload import has_commands
 from respraft.replica.state_machine import LongWrite, Verdict
 from respraft.replica.status import ReplicaMessage
 from respraft.server.clients.blocked_client import Request
@@ -136,6 +137,7 @@ class Result:
     belonging: Counter[str] = field(default_factory=Counter)  # Accidents with disks, and what nodes did.
     roles: Counter[str] = field(default_factory=Counter)  # Promotions, demotions and replacements.
     quorums: Counter[str] = field(default_factory=Counter)  # Those that served alone, and cut changes.
+    stopped: Counter[str] = field(default_factory=Counter)  # What an old release has left, and who was late.
 
     @property
     def passed(self) -> bool:
@@ -270,6 +272,7 @@ class Simulation:
         self.nothing_lost = checkers.NothingLost(self.exactly_once.applied)
         self.linearizability = checkers.Linearizability()
         self.stale_reads = checkers.StaleReads(self.faults.drift)
+        self.live_level = checkers.LiveLevel()
         self.liveness = checkers.Liveness()
         self.elements = Elements()
         self.accounts = Accounts()
@@ -616,8 +619,11 @@ class Simulation:
             self.promises_kept.sent(disk, message)
             if isinstance(message, VoteRequest):
                 self.log_time.asked(message.term, self.schedule.now_us)
-        if isinstance(message, ForwardRequest) and self._has_replies(node):
-            self.long_commands.continues(node)
+        if isinstance(message, ForwardRequest):
+            if any(has_commands(payload[0]) for payload in message.payloads):
+                self.live_level.serves(node)
+            if self._has_replies(node):
+                self.long_commands.continues(node)
         self.network.send(node, to, message)
         if self.faults.holds and isinstance(message, VoteResponse):
             self.chaos.hold_vote(self.nodes[to])
@@ -651,6 +657,7 @@ class Simulation:
             give([answer])
             return
         if isinstance(bundle, SentBundle) and answer.refusal is None:
+            self.live_level.serves(node)
             index = node.replica.status().applied_index
             if bundle.stale:
                 self.stale_reads.answered(
@@ -725,6 +732,7 @@ class Simulation:
             news = self.state_machine_safety.applied(node.id, ready.committed)
             self.leader_completeness.committed(news, core.term)
             for entry in news:
+                self.live_level.committed(entry)
                 self.ttls_last.committed(entry)
                 self.log_time.committed(before, entry)
                 self.exactly_once.committed(entry)
@@ -747,6 +755,7 @@ class Simulation:
             self.log_time.leads(entry.term, max(known), self.schedule.now_us, core.clock.heard().ago_ms)
         self.log_time.appended(entry, node.observed_us, is_steady=core.clock.is_steady)
         self.ttls_last.appended(node, entry)
+        self.live_level.appended(node, entry)
         self.configurations.appended(entry)
         self.long_commands.appended(node, entry)
         if entry.kind == KIND_CONFIGURATION:

@@ -71,10 +71,10 @@ def test_a_new_line_leaves_the_other_commands_as_they_are() -> None:
 
 
 def test_a_new_line_does_not_move_the_faults_of_a_seed(monkeypatch: pytest.MonkeyPatch) -> None:
-    overrides = {"nodes": 3, "all_types": 0.9, "think_ms": 20, "loss": 0.0, "resets": 10.0}
+    overrides = {"nodes": 1, "all_types": 0.9, "think_ms": 20, "jumps": 20.0}
 
     def run() -> tuple[str, list[tuple[int, str]]]:
-        simulation = Simulation(0, ticks=100, overrides=BASIC | overrides)
+        simulation = Simulation(0, ticks=50, overrides=BASIC | overrides)
         return simulation.run().trace_digest, simulation.chaos.struck
 
     trace, faults = run()

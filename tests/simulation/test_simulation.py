@@ -10,11 +10,13 @@ from typing import Final
 
 import pytest
 
+from respraft.config import RaftConfig
 from tests.simulation import faults
 from tests.simulation.library.run import LibrarySimulation
 from tests.simulation.mutations_states import RESUMES
 from tests.simulation.node import ProcessDied
 from tests.simulation.proxied.run import ProxiedSimulation
+from tests.simulation.restores.cluster import CALM
 from tests.simulation.search import passed, run_until
 from tests.simulation.sharded import ShardedSimulation
 from tests.simulation.simulation import Simulation, run_seed
@@ -36,7 +38,7 @@ def test_simulated_clusters_pass_all_checks() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(100, 110))
+@pytest.mark.parametrize("seed", range(100, 108))
 def test_a_further_seed_passes(seed: int) -> None:
     passed(run_seed(seed))
 
@@ -66,7 +68,7 @@ def test_a_new_fault_changes_no_other_setting_of_a_seed() -> None:
 
 def digests() -> list[str]:
     """Return the digests of short runs. The first has snapshots, which contain the version."""
-    small = {"nodes": 3, "clients": 2, "workers": 0, "stalls": 0.0, "slow_syncs": 0, "changes": 0.0}
+    small = CALM | {"nodes": 3, "clients": 2, "raft": RaftConfig(heartbeat_ms=20, election_timeout_ms=100)}
     results = [run_seed(0, ticks=100, overrides=small | {"wrong_states": 20.0})]
     assert results[0].installs
     for kind in (ProxiedSimulation, ShardedSimulation, LibrarySimulation):

@@ -3,11 +3,10 @@
 import errno
 import io
 from collections.abc import Callable, Iterator
+from compression import zstd
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any, BinaryIO, Final
-
-import zstandard
 
 from respraft.backup.archive import SUMS
 
@@ -60,9 +59,9 @@ class Store:
             return
         content, is_backup = self.files[path], path.endswith(".backup")
         if at_end and is_backup:
-            plain = bytearray(zstandard.ZstdDecompressor().decompressobj().decompress(content))
+            plain = bytearray(zstd.decompress(content))
             plain[plain.rindex(SUMS.encode()) + 512] ^= 1
-            self.files[path] = zstandard.compress(plain)
+            self.files[path] = zstd.compress(plain)
         else:
             self.files[path] = content[:20]
         self.damaged[path] = is_backup and not at_end
