@@ -8,7 +8,7 @@
 * EVENTS KEEP and DROP say whether nodes keep keyspace notifications (`server/pubsub/event_lease.py`).
 * RENEWSCRIPT keeps a script cached that only reads use (`server/clients/script_renewal.py`).
 * UPKEEP does the work on an index, or the expiry, that needs a worker (`engine/long/upkeep.py`).
-* SCRIPT KILL and FUNCTION KILL are local commands. But transactions of earlier releases may contain them.
+* SCRIPT KILL and FUNCTION KILL are local commands. But transactions in old log entries may contain them.
 """
 
 import re
@@ -125,8 +125,8 @@ def config_set(ctx: Context, args: Args) -> SimpleString:
 def set_user(ctx: Context, args: Args) -> SimpleString:
     """Change the rules of a user: ACL SETUSER name rules-if-it-is-new rule...
 
-    The node of the client has checked the rules, and has hashed the passwords. Another node may be of an
-    older release, and must not refuse a rule that it does not know.
+    The node of the client has checked the rules, and has hashed the passwords. The names in them are not
+    checked again: the entry must have the same result in each release, whichever commands that one knows.
 
     The rules of an unreadable user are added to those that are certain. That repairs it.
     """
@@ -137,7 +137,7 @@ def set_user(ctx: Context, args: Args) -> SimpleString:
     if stored is None and len(texts) >= USERS_MAX:
         raise ReplyError("ERR", f"there are {USERS_MAX} users already. ACL DELUSER removes some")
     user = load_user(name, base if stored is None else stored, compat=ctx.compat)
-    if user.stops_older_nodes:
+    if user.unreadable_at_old_level:
         raise unreadable_error(name)
     is_default = name == DEFAULT and ctx.compat.keeps_configured_password
     is_configured = is_default and (stored is None or CONFIGURED_PASSWORD in texts)

@@ -303,7 +303,7 @@ def raise_revisions(ctx: Context, shard_map: ShardMap, revision: int) -> ShardMa
 def change_map(ctx: Context, shard_map: ShardMap, *, silently: bool = False) -> None:
     """Replace the map, as the last step of a command. `silently`: nobody waits for such a change."""
     if not ctx.compat.names_branches and any(card.branch for card in shard_map.cards.values()):
-        # An upgraded group has sent it. A member of 0.6.0 drops the field, so all must.
+        # A group of a higher level has sent it. Entries of this level store the map without the field.
         cards = {group: replace(card, branch=msgspec.UNSET) for group, card in shard_map.cards.items()}
         shard_map = replace(shard_map, cards=cards)
     ctx.keyspace.set_map(shard_map)

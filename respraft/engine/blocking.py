@@ -76,12 +76,17 @@ def check_timeout(ctx: Context, timeout_ms: int | float) -> None:
     """
     if 0 <= timeout_ms <= PLAIN_TIMEOUT_MS_MAX:
         return
-    if not ctx.compat.redis_7_4:
-        if not 0 <= timeout_ms <= INT64_MAX:
-            raise ReplyError("ERR", "timeout is negative")
-    elif timeout_ms <= -1:  # Redis rounds up to whole milliseconds.
+    if ctx.compat.redis_7_4:
+        check_timeout_at(ctx.unix_time.from_log(ctx.now_ms), timeout_ms)
+    elif not 0 <= timeout_ms <= INT64_MAX:
         raise ReplyError("ERR", "timeout is negative")
-    elif timeout_ms > INT64_MAX - ctx.unix_time.from_log(ctx.now_ms):
+
+
+def check_timeout_at(unix_ms: int, timeout_ms: int | float) -> None:
+    """Check a timeout that begins at this time, as Redis 7.4 does."""
+    if timeout_ms <= -1:  # Redis rounds up to whole milliseconds.
+        raise ReplyError("ERR", "timeout is negative")
+    if timeout_ms > INT64_MAX - unix_ms:
         raise ReplyError("ERR", "timeout is out of range")
 
 

@@ -58,7 +58,10 @@ def full_node(shortages: SystemTable, log_time_ms: int, *, critical: bool = Fals
 
 
 def without_reports(commands: Sequence[Args]) -> Sequence[Args]:
-    """Return a learner's batch with each report turned into its end. Learners up to 0.7.0 send reports."""
+    """Return a learner's batch with each report turned into its end.
+
+    A demoted voter reports until it learns of its demotion, and its full disk may not take that entry.
+    """
     reports = ([b"SHORTAGE", b"BEGIN"], [b"SHORTAGE", b"CRITICAL"])
     if not any(each[:2] in reports for each in commands):
         return commands

@@ -5,7 +5,7 @@ import random
 from itertools import islice
 
 from respraft.compat import Compat
-from respraft.engine.blocking import check_timeout
+from respraft.engine.blocking import check_timeout_at
 from respraft.engine.catalog.definition import Definition
 from respraft.engine.context import Context
 from respraft.engine.disk_full import adds_data, full_node
@@ -25,10 +25,6 @@ class ReadyKeys:
     def __init__(self, keyspace: Keyspace, rng: random.Random) -> None:
         self._keyspace = keyspace
         self._context = Context(keyspace, rng)
-
-    @property
-    def compat(self) -> Compat:
-        return self._context.compat
 
     def begin(self, log_time_ms: int, compat: Compat) -> None:
         """Read at this time from now on, and keep the row cache within its limit."""
@@ -96,7 +92,7 @@ class ReadyKeys:
 
     def check_timeout(self, timeout_ms: int | float) -> None:
         """Raise the error with which the log would refuse a timeout."""
-        check_timeout(self._context, timeout_ms)
+        check_timeout_at(self._keyspace.unix_time.from_log(self._context.now_ms), timeout_ms)
 
     def has_no_room_for(self, definition: Definition) -> bool:
         """Tell whether the log refuses a command because the disk of a node is nearly full."""

@@ -90,7 +90,7 @@ class CommandResolver:
             definition = definition.subcommands.get(args[1].upper())
         if definition is None or definition.function is None:
             return _UNKNOWN
-        # Scripts and RAFT.IF can name a command that older nodes lack. All nodes must refuse it as those do.
+        # Scripts and RAFT.IF can name a command of a higher level. It is unknown at the level of the entry.
         if definition.level > 1 and not self.users.compat.has_commands_of(definition.level_for(args)):
             return _MALFORMED if definition.earlier_arity else _UNKNOWN
         # The node that wrote the entry has checked this. If it made a mistake, the others must not stop.

@@ -36,7 +36,6 @@ from respraft.engine.read_quarantine import ReadQuarantine
 from respraft.engine.ready_keys import ReadyKeys
 from respraft.engine.scripts.publishers import Publishers
 from respraft.engine.scripts.scripting import ScriptUsage
-from respraft.engine.scripts.subscriber_counts import UNFORESEEN
 from respraft.engine.served_machine import ServedMachine
 from respraft.engine.write_quarantine import WriteQuarantine
 from respraft.keyspace.cache import CACHE_BYTES_MAX
@@ -263,8 +262,7 @@ class KeyspaceMachine(ServedMachine):
 
     def channels_in(self, commands: Sequence[Args]) -> list[bytes] | None:
         """Return the likely channels of the scripts in a new batch. None: it gets no subscriber counts."""
-        likely = self._publishers.channels_in(commands) if self._compat.scripts_count_subscribers else None
-        return None if likely is UNFORESEEN and not self._compat.scripts_call_pubsub else likely
+        return self._publishers.channels_in(commands)
 
     def wants_read_ahead(self) -> bool:
         """Tell whether the store waits for the disk, so that `read_ahead` pays."""

@@ -22,6 +22,7 @@ from typing import Final
 import msgspec
 
 from respraft.bootstrap.members import voters_of
+from respraft.compat import LIVE_LEVEL_MIN
 from respraft.library.adapter import NotDeterministic, UserMachine
 from respraft.library.attributes import decode_state
 from respraft.library.canonical import digests_of_state
@@ -157,7 +158,7 @@ class StateCheck(ConsistencyCheck):
             return
         installed, is_leader = replica.snapshots.installed_index, replica.leader == self._node.node_id
         has_news, self._asked_at = installed != self._asked_at, installed
-        lacks = replica.compat.logs_code and not replica.fingerprints.since
+        lacks = replica.compat.level >= LIVE_LEVEL_MIN and not replica.fingerprints.since
         if has_news or (lacks and time.monotonic() - self._asked_s > ASK_S):
             self._asked_s = time.monotonic() if lacks else self._asked_s
             if is_leader:

@@ -8,7 +8,7 @@ from typing import Any, Final
 import pytest
 
 from respraft.compat import FEATURE_LEVEL
-from tests.integration.cluster import REPOSITORY, STEADY, Cluster, ClusterFactory
+from tests.integration.cluster import REPOSITORY, Cluster, ClusterFactory
 from tests.integration.eventually import eventually
 from tests.integration.ports import LOOPBACK
 from tests.integration.releases import COMMITS, code_of
@@ -90,19 +90,3 @@ def test_the_last_administrator_keeps_the_right_to_repair(
     assert codes(replies) == [b"OK", "NOPERM", b"OK", "NOPERM"], "only while nobody else has it"
     assert ask(cluster, 1, "AUTH root his | ACL SETUSER default +get") == [b"OK", b"OK"]
     assert ask(cluster, 1, "AUTH secret | GET acknowledged") == [b"OK", b"1"]
-
-
-def test_one_upgraded_node_repairs_the_older_ones(make_cluster: ClusterFactory, tmp_path: Path) -> None:
-    cluster = make_cluster(settings=STEADY)
-    damaged(cluster, tmp_path, '-select "+select|0 1"')
-    cluster.kill(3)
-    upgrade(cluster, 3)
-    eventually(lambda: ALARM % "default" in cluster.log_text(3))
-    assert codes(ask(cluster, 3, "AUTH alice hers | GET acknowledged | SET a 1")) == [b"OK", b"1", "ERR"]
-    replies = ask(cluster, 3, "AUTH secret | MULTI | SET a 1 | GET a | EXEC | EVAL return(1) 0")
-    assert codes(replies)[-2:] == [[b"OK", b"1"], "ERR"]
-    replies = ask(cluster, 3, "AUTH secret | ACL SETUSER default +select|1 | ACL SETUSER alice")
-    assert replies == [b"OK"] * 3
-    [first, *others] = [ask(cluster, each, "AUTH secret | GET a | ACL LIST") for each in cluster.nodes]
-    assert first[:2] == [b"OK", b"1"] and others == [first, first]
-    assert ask(cluster, 1, "AUTH alice hers | SET a 2") == [b"OK", b"OK"]

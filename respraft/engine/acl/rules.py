@@ -424,8 +424,8 @@ class User:
         return self.selectors[0].denies_long
 
     @property
-    def stops_older_nodes(self) -> bool:
-        """Whether the cluster may have nodes that fail when a log entry names this user."""
+    def unreadable_at_old_level(self) -> bool:
+        """Whether it is `unreadable` below level 3. Entries then neither repair it, nor check `default`."""
         return self.unreadable and not self.compat.acl_normal_form
 
     def has_password(self, password: bytes) -> bool:
@@ -553,7 +553,7 @@ def load_user(name: bytes, text: bytes, *, compat: Compat) -> User:
 
 
 def unreadable_error(name: bytes) -> ReplyError:
-    """Return the error for what an unreadable user prevents while some nodes have an older release."""
+    """Return the error for changing rules that cannot be loaded. Entries below level 3 reply with it."""
     return ReplyError(
         "ERR",
         f"the stored rules of user '{quoted(name)}' cannot be loaded. Repair the user with ACL SETUSER or "
@@ -710,11 +710,7 @@ def _check_names(rule: bytes, compat: Compat) -> None:
         return
     known = all_categories(compat)
     name = rule[1:].decode("latin-1").lower()
-    if name == _LONG:
-        if not compat.long_commands:
-            raise ValueError(f"{_LONG} needs feature level 3")
-        return
-    if name == _ALL or name in known or (name[:1] == "@" and name[1:] in categories_at(compat)):
+    if name in (_LONG, _ALL) or name in known or (name[:1] == "@" and name[1:] in categories_at(compat)):
         return
     if any(each.startswith(f"{name}|") for each in known):  # RAFT and SENTINEL
         return
@@ -729,8 +725,6 @@ def _check_names(rule: bytes, compat: Compat) -> None:
         raise ValueError(_UNKNOWN)
     if _SPACES.search(rule):
         raise ValueError("A first argument can't contain spaces or null characters")
-    if not compat.acl_normal_form and not rule.isascii():
-        raise ValueError("A first argument that is not ASCII needs feature level 3")
 
 
 def _joined(rules: Iterable[bytes]) -> Iterator[bytes]:

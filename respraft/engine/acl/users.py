@@ -12,7 +12,7 @@ change.
 
 from typing import Final
 
-from respraft.compat import NEW_CLUSTER
+from respraft.compat import LIVE_LEVEL_MIN, NEW_CLUSTER, at_level
 from respraft.engine.acl.rules import CHANNEL, COMMAND, KEY, Denial, User, is_normal, load_user
 from respraft.engine.catalog.definition import BY_PREFIX, CALLS, INTERNAL, Args, Definition, Kind
 from respraft.keyspace.system_tables import SystemTable
@@ -50,6 +50,16 @@ class Users:
         self._is_configured: bool | None = None
         self._unreadable: list[bytes] = []
         self._examined = (-1, NEW_CLUSTER)  # `changes` and the switches when `_unreadable` was made.
+        self._after_raise: Users | None = None
+
+    def for_clients(self) -> Users:
+        """Return the users as clients see them: below `LIVE_LEVEL_MIN`, with the switches of that level."""
+        if self.compat.level >= LIVE_LEVEL_MIN:
+            return self
+        if self._after_raise is None:
+            self._after_raise = Users(self._texts)
+            self._after_raise.compat = at_level(LIVE_LEVEL_MIN)
+        return self._after_raise
 
     def __getitem__(self, name: bytes) -> User | None:
         """Return a user, or None. The row cache keeps the name until the next log entry or read."""
@@ -117,10 +127,9 @@ class Users:
 def _is_unchecked(default: User) -> bool:
     """Tell whether the commands of the user `default` run without a check when they are applied.
 
-    If its rules are unreadable, older releases execute and acknowledge the writes of open connections. These
-    must replay. So only the client's node checks them (`server/clients/auth.py`).
+    Below level 3, its writes are executed although its rules are unreadable. Such entries must replay.
     """
-    return default.may_do_all or default.stops_older_nodes
+    return default.may_do_all or default.unreadable_at_old_level
 
 
 def attributed(user: User, definition: Definition, args: Args) -> Args:
@@ -138,7 +147,7 @@ def all_attributed(user: User, commands: list[Args]) -> list[Args]:
 
     The rules may have changed since the client has sent them. So reads are checked again, too.
     """
-    if user.name == DEFAULT and _is_unchecked(user):
+    if user.name == DEFAULT and user.may_do_all:
         return commands
     return [[AS, user.name, *args] for args in commands]
 

@@ -9,7 +9,7 @@ from dataclasses import replace
 from pkgutil import resolve_name
 from typing import Any, Final
 
-from respraft.compat import HOW_TO_RAISE, LONG_COMMANDS_LEVEL
+from respraft.compat import HOW_TO_RAISE, LIVE_LEVEL_MIN
 from respraft.engine.catalog.definition import Args, Definition, Kind
 from respraft.resp.errors import ReplyError, quoted, unknown_command, unknown_subcommand
 
@@ -30,7 +30,8 @@ class CommandTable:
 
         Args:
             definitions: The commands.
-            allows: Tells whether commands of a feature level may be used now (`Replica.allows`).
+            allows: Tells whether commands of a feature level may be used now (`Replica.allows`). Those up to
+                `LIVE_LEVEL_MIN` always may, because they wait for that level.
             refused: Other commands that clients may send, and why they are refused.
             absent: Why commands are unknown, by their name or by its beginning up to a dot: `JSON.`.
             home: The global variable with this table, as `module:name`. A worker finds its own table there.
@@ -98,17 +99,14 @@ class CommandTable:
                 refusal = self._refusal(b"%b|%b" % (definition.name, args[1].upper()))
                 return refusal or unknown_subcommand(definition.name.decode("ascii"), args[1])
             definition = subcommand
-        if definition.args_min <= len(args) <= definition.args_max or self._is_long(definition, args):
-            is_known = definition.level == 1 or self._allows(definition.level_for(args))
+        if definition.args_min <= len(args) and (len(args) <= definition.args_max or definition.may_exceed):
+            is_known = definition.level <= LIVE_LEVEL_MIN or self._allows(definition.level_for(args))
             return definition if is_known else _not_yet(definition)
         return definition.refuse_length(len(args))
 
     def allows_long_commands(self) -> bool:
         """Tell whether all nodes know long commands. The executor decides whether one may run."""
-        return self._allows(LONG_COMMANDS_LEVEL)
-
-    def _is_long(self, definition: Definition, args: Args) -> bool:
-        return definition.may_exceed and len(args) > definition.args_max and self.allows_long_commands()
+        return True
 
     def _unknown(self, args: Args) -> ReplyError:
         family, dot, _ = args[0].upper().partition(b".")

@@ -22,7 +22,6 @@ from respraft.engine.charges import spend_on_elements
 from respraft.engine.context import Context
 from respraft.engine.key_scan import all_keys, scan_keys
 from respraft.keyspace.types.collection import Value
-from respraft.resp.earlier_double import with_earlier_doubles
 from respraft.resp.large_replies import Array, ArrayEncoder
 from respraft.resp.replies import EncodedParts, size_of
 from respraft.storage.disk_waits import SliceEnded
@@ -138,7 +137,7 @@ def read_all[A: Array](
     ctx.budget.set_held(ctx.budget.held + progress.held)
     with _kept_if_interrupted(args, progress):
         reply = part(start, stop)
-    progress.encoder.add(reply if ctx.compat.redis_7_4 else with_earlier_doubles(reply))
+    progress.encoder.add(reply)
     progress.held = ctx.budget.held
     progress.position = stop
     if stop < size:

@@ -19,7 +19,6 @@ from dataclasses import dataclass
 from typing import Any, Final, NamedTuple, Protocol
 from weakref import WeakKeyDictionary
 
-from respraft.compat import Compat
 from respraft.engine.access import Rejection, admit, admits_everything
 from respraft.engine.acl.rules import (
     COMMAND,
@@ -27,11 +26,10 @@ from respraft.engine.acl.rules import (
     User,
     changed,
     hash_of,
-    unreadable_error,
     with_passwords_of,
 )
-from respraft.engine.acl.users import DEFAULT, Users, needs_check, original
-from respraft.engine.catalog.definition import CALLS, WRAPS, Args, Definition
+from respraft.engine.acl.users import DEFAULT, Users, original
+from respraft.engine.catalog.definition import WRAPS, Args, Definition
 from respraft.engine.catalog.earlier_keys import earlier_definition
 from respraft.engine.catalog.table import CommandTable
 from respraft.engine.effects import DENIALS, USERS_CHANGED
@@ -118,7 +116,6 @@ class Accounts(EffectReceiver):
         effects: EffectQueue,
         users: Callable[[], Users],
         requirepass: str,
-        raw_password: str = "",
         clients: Iterable[Account],
         audit: Audit,
         dismiss: Callable[[Any], None],
@@ -138,7 +135,6 @@ class Accounts(EffectReceiver):
             effects: Tell when the users change.
             users: Returns them.
             requirepass: Password of the user `default`, or "".
-            raw_password: A second one: see `Config.raw_password`.
             clients: All connections. Some may be closed during an iteration.
             audit: Is told of each denial.
             dismiss: Closes a connection, after the reply to its last command.
@@ -153,7 +149,7 @@ class Accounts(EffectReceiver):
         """
         self.audit: Final = audit
         self._table_for = table_for
-        self._users = users
+        self._stored_users = users
         self._clients = clients
         self._dismiss = dismiss
         self._expel = expel
@@ -172,23 +168,25 @@ class Accounts(EffectReceiver):
         self.has_new_password = False
         """The configured password counts in place of the stored ones, which it is about to replace."""
         self._borrowed: frozenset[str] | None = None
-        self.use_password(requirepass, raw_password)
+        self.use_password(requirepass)
         self._provisional: dict[bytes, User | None] = {}
         self._numbers = itertools.count()
         self._known = 0  # `Users.changes` when the connections got their rules.
         self._reported: list[bytes] = []  # Unreadable users.
-        self._catching_up = users() is not None  # True: logins are checked again after each change.
+        self._catching_up = True  # Logins are checked again after each change.
         self._early: WeakKeyDictionary[Caller, str] = WeakKeyDictionary()  # Their password hashes.
         self.log: deque[LogEntry] = deque()
         """Denials, the newest one first."""
         self.denied: Counter[str] = Counter()
         """How many denials there were since the start, by their reason."""
-        if users() is not None:
-            effects.listen(self, USERS_CHANGED | DENIALS)
+        effects.listen(self, USERS_CHANGED | DENIALS)
 
-    def use_password(self, requirepass: str, raw_password: str = "") -> None:
+    def _users(self) -> Users:
+        return self._stored_users().for_clients()
+
+    def use_password(self, requirepass: str) -> None:
         """Set the password that the user `default` has until a rule sets others."""
-        password = [b">" + each.encode() for each in (requirepass, raw_password) if each]
+        password = [b">" + requirepass.encode()] if requirepass else []
         self._own = changed(User(DEFAULT), [*_ALL, *password], known_only=False)
         self._configure()
 
@@ -339,14 +337,9 @@ class Accounts(EffectReceiver):
         return self.default.enabled and self.default.without_password
 
     @property
-    def compat(self) -> Compat:
-        """The switches by which rules are stored."""
-        return self._users().compat
-
-    @property
     def unreadable(self) -> list[bytes]:
         """The names of the users whose stored rules cannot be loaded."""
-        return self._users().unreadable
+        return self._stored_users().unreadable
 
     def report_unreadable(self) -> None:
         """Log each unreadable user once."""
@@ -414,7 +407,7 @@ class Accounts(EffectReceiver):
             if rejection is None and definition.flags & WRAPS:
                 rejection = _admit_wrapped_sort(user, definition, args, check, at_exec=at_exec)
             if rejection is None or self._may_repair(user, definition, args):
-                return unreadable_error(user.name) if _needs_repair(user, definition) else definition
+                return definition
             if at_exec and rejection.denial is not None:
                 reason, what, _ = rejection.denial
                 self._note(client, _Event(reason, MULTI, what, user.name), "exec", inner=definition.name)
@@ -485,7 +478,7 @@ class Accounts(EffectReceiver):
                 if not self._keeps_channels(client, self.present):  # Those of an earlier login.
                     self._dismiss(client)
                 continue
-            client.user = user or User(client.user.name, compat=self.compat)  # It has no permissions.
+            client.user = user or User(client.user.name, compat=self._users().compat)  # Without permissions.
             client.renew_check()
             if client in self.passwords:
                 self._review(client, user if client.authenticated else None)
@@ -543,13 +536,6 @@ def _admit_wrapped_sort(
     if inner.name != b"SORT" or user.denial(earlier_definition(inner), call) is not None:
         return None
     return admit(user, inner, call, at_exec)
-
-
-def _needs_repair(user: User, definition: Definition) -> bool:
-    """Tell whether a command needs a check in the log, which older nodes cannot make for this user."""
-    if not user.stops_older_nodes:
-        return False
-    return bool(definition.flags & CALLS) if user.name == DEFAULT else needs_check(definition)
 
 
 def still_allowed(

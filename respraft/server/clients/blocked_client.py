@@ -155,13 +155,6 @@ class BlockedClient:
         after = min(self.ids_for(name)) if self.group is None else ready.last_delivered(*name, self.group)
         return None if after is None else ready.entries_after(*name, after, most)
 
-    def keys_to_try(self, ready: ReadyKeys) -> list[Name] | None:
-        """Return the keys that Redis 7.0 does not ignore. None: all of its keys."""
-        if len(self.keys) == 1 or not self.confirmed or self.group is not None or ready.compat.redis_7_4:
-            return None
-        names = [name for name in self.keys if ready.type_of(*name) in (0, self.waits.type)]
-        return None if len(names) == len(self.keys) else names
-
     def keys_in_front(self, name: Name) -> list[Name]:
         """Return the keys that its command names before this one."""
         return list(takewhile(name.__ne__, self.keys))

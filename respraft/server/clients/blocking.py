@@ -14,8 +14,7 @@ This file takes a client through its states (`blocked_client.py`). `wait_queues.
   again until they are empty, or have something for it.
 * **A try has all keys of its command**, so the log decides which key comes first. As in Redis, a key of
   another type does not wake a client, and if the commands of one entry fill several of its keys, the first
-  command serves it. Redis 7.4 then runs the whole command again, with its errors. Redis 7.0 leaves out keys
-  of another type, and prefers the key that a transaction has filled first.
+  command serves it. The whole command then runs again, with its errors.
 * **A consumer of a group** is created by a try, even if there is nothing to read. Further tries keep its
   seen-time up to date, within `SEEN_LAG_MS`.
 * **An element goes to at most one client**, because a try is a log entry that is executed once. If its client
@@ -49,7 +48,7 @@ from respraft.engine.ledger import is_fenced
 from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.ready_keys import ReadyKeys
 from respraft.engine.slot_check import MOVED
-from respraft.keyspace.rows.record import LIST, STREAM
+from respraft.keyspace.rows.record import LIST
 from respraft.node.replies import give
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.bundle import Bundle, Client
@@ -60,7 +59,7 @@ from respraft.runtime.bus import Send
 from respraft.runtime.deferred import Deferred
 from respraft.runtime.effect_queue import EffectQueue
 from respraft.server.clients.blocked_client import BlockedClient, Name, Owner, Proxied, Request, WaitState
-from respraft.server.clients.wait_queues import NO_GROUP, NO_STREAM, WaitQueues
+from respraft.server.clients.wait_queues import WaitQueues
 
 KINDS: Final = (
     GENERIC_EVENT | LIST_EVENT | SORTED_SET_EVENT | STREAM_EVENT | DATABASE_CHANGED | PENDING_CHANGED
@@ -132,7 +131,6 @@ class BlockedClients:
             send,
             self._try,
             self._try_together,
-            self._finish,
             self._is_admitted,
         )
         self._since_ms = 0  # Of the last new client. This node's estimate of the log's time may go back.
@@ -336,7 +334,7 @@ class BlockedClients:
 
         That is not worth waiting for a long write.
         """
-        if not ready.compat.redis_7_4 or self._owner.holds_writes():
+        if self._owner.holds_writes():
             return False
         oldest_ms = self._owner.next_log_time_ms() - SEEN_LAG_MS
         times = [ready.seen_ms(name[0], name[1], group, blocked.consumer) for name in blocked.keys]
@@ -395,7 +393,7 @@ class BlockedClients:
             if self._would_overtake(blocked):
                 self._look_later(blocked)
             elif blocked.finds(self._owner, ready):
-                self._try(blocked, names=blocked.keys_to_try(ready))
+                self._try(blocked)
             else:
                 self._finish(blocked, NULL_ARRAY)
 
@@ -597,14 +595,13 @@ def _late_error(owner: Owner, blocked: BlockedClient, error: ReplyError, *, is_g
     """Return the reply to a blocked client, as Redis has it if a key is not what it was."""
     if error.code not in ("NOGROUP", "WRONGTYPE"):
         return error
-    if is_guess and blocked.group is None:  # Perhaps nothing has woken it. Otherwise another try follows.
+    if blocked.group is not None:
+        return error
+    if is_guess:  # Perhaps nothing has woken it. Otherwise another try follows.
         return NULL_ARRAY
     ready = owner.ready_keys()
-    if ready.compat.redis_7_4 and (blocked.group is not None or blocked.finds(owner, ready)):
+    if blocked.finds(owner, ready):
         return error
-    if blocked.group is not None:
-        has_streams = all(ready.type_of(*name) == STREAM for name in blocked.keys)
-        return NO_GROUP if has_streams and error.code == "NOGROUP" else NO_STREAM
     if blocked.waits.for_keys is None:
         source, destination = [ready.type_of(blocked.database, key) for key in blocked.args[1:3]]
         if source == LIST and destination not in (0, LIST):

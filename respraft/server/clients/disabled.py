@@ -16,8 +16,8 @@ from respraft.node.interface import EffectReceiver
 from respraft.resp.errors import unknown_command
 
 _NOT_STORED: Final = (
-    "the cluster has not stored the rename-command lines of this node yet. That needs a leader, and a "
-    "confirmed upgrade of all nodes. Try again, or remove the lines"
+    "the cluster has not stored the rename-command lines of this node yet. That needs a leader. Try "
+    "again, or remove the lines"
 )
 
 

@@ -13,7 +13,7 @@ from itertools import islice
 from typing import Final
 
 from respraft.engine.catalog.definition import NO_MULTI, Args, Definition, Kind
-from respraft.engine.multi import ARGUMENTS_MAX, COMMANDS_MAX, Watched
+from respraft.engine.multi import Watched
 from respraft.engine.parsing.arguments import parse_database
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import QUEUED, Reply, SimpleString
@@ -32,9 +32,6 @@ BYTES_MAX: Final = 128 << 20
 LONG_ARGUMENTS_MAX: Final = 8_000_000
 """Arguments of all commands. Each one takes about 70 bytes more of the node's memory until EXEC."""
 
-SHORT_BYTES_MAX: Final = 64 << 20
-"""Bytes of a transaction while some nodes know no long commands. `engine/multi.py` has the other limits."""
-
 WATCHED_MAX: Final = 10_000
 """Keys that a connection may watch. Each node compares all of them when it applies the transaction."""
 
@@ -46,7 +43,6 @@ class Transaction:
     """The commands that a client has sent since MULTI."""
 
     __slots__ = (
-        "allows_long",
         "arguments",
         "bytes",
         "bytes_max",
@@ -64,11 +60,9 @@ class Transaction:
 
         Args:
             database: The connection's.
-            allows_long: `CommandTable.allows_long_commands`.
             bytes_max: Less than `BYTES_MAX` on a node with little memory.
         """
         self.bytes_max = min(bytes_max, BYTES_MAX)
-        self.allows_long = allows_long
         self.commands: list[Args] = []
         """Those that run on the keyspace, in order."""
         self.databases: list[int] = []
@@ -99,12 +93,10 @@ class Transaction:
             return QUEUED
         self.bytes += sum(map(len, args))
         self.arguments += len(args)
-        is_long = self.bytes > SHORT_BYTES_MAX or self.arguments > ARGUMENTS_MAX or self.count >= COMMANDS_MAX
-        if is_long or self.bytes > self.bytes_max:
+        if self.bytes > self.bytes_max or self.arguments > LONG_ARGUMENTS_MAX:
             most = self._passed_limit()
-            if most:
-                text = f"the transaction is too large: at most {most}. Nothing will be executed. Split it"
-                return ReplyError("ERR", text)
+            text = f"the transaction is too large: at most {most}. Nothing will be executed. Split it"
+            return ReplyError("ERR", text)
         if definition.kind is not Kind.LOCAL:
             self.commands.append(args)
             self.databases.append(self.selected)
@@ -117,14 +109,9 @@ class Transaction:
         return QUEUED
 
     def _passed_limit(self) -> str:
-        """Return the limits if a transaction that must be a long command is above them, or else ""."""
         if self.bytes_max < min(self.bytes, BYTES_MAX):
             return f"{self.bytes_max} bytes with this node.memory_bytes (client.query_buffer_bytes_max)"
-        if not self.allows_long:
-            return f"{COMMANDS_MAX} commands, {ARGUMENTS_MAX} words and {SHORT_BYTES_MAX} bytes"
-        if self.bytes > BYTES_MAX or self.arguments > LONG_ARGUMENTS_MAX:
-            return f"{LONG_ARGUMENTS_MAX} words and {BYTES_MAX} bytes"
-        return ""
+        return f"{LONG_ARGUMENTS_MAX} words and {BYTES_MAX} bytes"
 
     def fail(self) -> None:
         """Drop all commands. Only the refusal by EXEC is left to do."""
@@ -160,16 +147,10 @@ class Watch:
         self.is_lost = False
         """The keys did not come along from another node."""
         self.unseen = self.unseen_ms = 0
-        """The first revision that `changed` does not cover, and its `Watched.time_ms`. 0: the log cannot
-        check the later ones."""
+        """The first revision that `changed` does not cover, and its `Watched.time_ms`. EXEC sets them."""
         self.parts: list[bytes] | None = []
         self.packed = 0
         """What a proxy carries, and of how many keys (`connections/carried_watch.py`)."""
-
-    @property
-    def is_unknown(self) -> bool:
-        """Whether neither this node nor the log can tell that no key has changed."""
-        return self.is_lost or (self.has_gap and not self.unseen)
 
     def watched(self) -> list[Watched]:
         """Return the keys in the form that a transaction takes along."""

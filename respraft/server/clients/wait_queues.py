@@ -40,8 +40,6 @@ from respraft.engine.ready_keys import ReadyKeys
 from respraft.engine.slot_check import DEPTH_MAX
 from respraft.keyspace.rows.record import STREAM
 from respraft.replica.bundle import Bundle, Client
-from respraft.resp.errors import ReplyError
-from respraft.resp.replies import Reply
 from respraft.runtime.bus import Send
 from respraft.server.clients.blocked_client import (
     BlockedClient,
@@ -87,9 +85,6 @@ YIELD_S: Final = 0.005
 CHECK_S: Final = 1.0
 """How often to check whether another type has replaced a stream that a consumer of a group waits for. The
 effects of all types would say it at once, but they would cost something for each SET."""
-
-NO_STREAM: Final = ReplyError("UNBLOCKED", "the stream key no longer exists")
-NO_GROUP: Final = ReplyError("NOGROUP", "the consumer group this client was blocked on no longer exists")
 
 
 class Claimers:
@@ -138,16 +133,14 @@ class WaitQueues:
         send: Send,
         try_one: Callable[[BlockedClient, Name, list[Name] | None], None],
         try_together: Callable[[list[BlockedClient], Name, Args], None],
-        finish: Callable[[BlockedClient, Reply], None],
         is_admitted: Callable[[BlockedClient], bool],
     ) -> None:
-        """Begin empty. `BlockedClients` keeps `clients` up to date, and gives the last four functions."""
+        """Begin empty. `BlockedClients` keeps `clients` up to date, and gives the last three functions."""
         self._owner = owner
         self._clients = clients
         self._loop = loop
         self._try = try_one
         self._try_together = try_together
-        self._finish = finish
         self._is_admitted = is_admitted
         self._lookup = lookup
         self._clock_s = clock_s
@@ -328,7 +321,7 @@ class WaitQueues:
     def _may_guess(self, blocked: BlockedClient, *, is_atomic: bool) -> bool:
         """Tell whether a try is right for a client, whichever of its keys get elements, if any."""
         ready, kind = self._owner.ready_keys(), blocked.waits.type
-        if len(blocked.keys) > 1 and not (is_atomic and ready.compat.redis_7_4):
+        if len(blocked.keys) > 1 and not is_atomic:
             return False  # The key that is filled first must serve it.
         for name in blocked.keys:
             is_next = _next_taker(self._queues[name][blocked.queue], kind) is blocked
@@ -475,7 +468,7 @@ class WaitQueues:
             if contested:
                 self._try_around(ready, blocked, name, contested)
             else:
-                self._try(blocked, name, blocked.keys_to_try(ready))
+                self._try(blocked, name, None)
         if self._claimers:
             self._serve_claimers(ready, name, first.queue)
 
@@ -501,7 +494,6 @@ class WaitQueues:
         self, ready: ReadyKeys, blocked: BlockedClient, name: Name, contested: list[Name]
     ) -> None:
         """Try a client for a key so that it takes nothing from the contested ones."""
-        names = blocked.keys_to_try(ready)
         if blocked.group is not None:
             left_out = {other for other in contested if blocked.available(ready, other, 0) is not None}
             self._try(blocked, name, [each for each in blocked.keys if each not in left_out])
@@ -514,11 +506,11 @@ class WaitQueues:
             and self._is_admitted(blocked)
             and not any(ready.type_of(*each) for each in contested)
         ):
-            commands = all_attributed(blocked.client.user, [blocked.command_for(names)])
+            commands = all_attributed(blocked.client.user, [blocked.command_for()])
             absent = [Watched(each[0], each[1], 0) for each in contested]
             self._try_together([blocked], name, encode_transaction(commands, [name[0]], absent))
         else:
-            self._try(blocked, name, names)
+            self._try(blocked, name, None)
 
     def _end_yield(self) -> None:
         lines, self._yielding = self._yielding, {}
@@ -563,7 +555,8 @@ class WaitQueues:
         """
         first = next(iter(queue))
         if first.group is not None and first.available(ready, name, 0) is None:
-            return self._end_consumers(ready, name, queue)
+            # The consumer group is gone. The log gives the error.
+            return [blocked for blocked in islice(queue, TRIES_MAX) if blocked.tried is None]
         line = name, first.queue
         remote = self.remote.waiters(line)
         # For each client: how many elements go to the local clients in front of it, and how many more must be
@@ -597,21 +590,6 @@ class WaitQueues:
             due.append(blocked)
         self.remote.end_hold(line)
         return due
-
-    def _end_consumers(
-        self, ready: ReadyKeys, name: Name, queue: dict[BlockedClient, None]
-    ) -> list[BlockedClient]:
-        """End the wait for a consumer group that is gone. Return the clients whose error the log gives.
-
-        Redis 7.0 has errors of its own for those that are blocked already. The state is newer than the one in
-        which they were blocked, so they need no further barrier.
-        """
-        if ready.compat.redis_7_4:
-            return [blocked for blocked in islice(queue, TRIES_MAX) if blocked.tried is None]
-        error = NO_GROUP if ready.type_of(*name) == STREAM else NO_STREAM
-        for blocked in [blocked for blocked in queue if blocked.state is WaitState.BLOCKED]:
-            self._finish(blocked, error)
-        return [blocked for blocked in queue if blocked.tried is None]
 
     def _due_readers(
         self, ready: ReadyKeys, name: Name, queue: dict[BlockedClient, None]
@@ -656,7 +634,7 @@ class WaitQueues:
         changes = {ready.revision_of(*each) for each in (name, *filled)}
         if not all(ready.share_entry(each, revision) for each in changes):
             return False
-        if len(changes) == 1 and ready.compat.redis_7_4:  # One transaction or script has filled them all.
+        if len(changes) == 1:  # One transaction or script has filled them all.
             return False
         if sum([blocked.memory_bytes for blocked in due]) > BATCH_BYTES_MAX:
             return False
@@ -664,7 +642,7 @@ class WaitQueues:
         watched = {name: None}
         for blocked in due:
             watched |= dict.fromkeys(in_front[blocked])
-            others = [other for other in blocked.keys_to_try(ready) or blocked.keys if other != name]
+            others = [other for other in blocked.keys if other != name]
             commands += all_attributed(blocked.client.user, [blocked.command_for([name, *others])])
         revisions = [Watched(*each, ready.revision_of(*each)) for each in watched]
         transaction = encode_transaction(commands, [name[0]] * len(commands), revisions)

@@ -154,7 +154,6 @@ class WatchedKeys:
         *,
         holders_of: Callable[[bytes], set[int]],
         newest_revision: Callable[[], int],
-        log_checks_absence: Callable[[], bool] = lambda: True,
         time_ms: Callable[[], int] = int,
         leads_and_has_applied: Callable[[], bool] = bool,
         withholds_effects: Callable[[], bool] = lambda: True,
@@ -165,7 +164,6 @@ class WatchedKeys:
             effects: Of this node.
             holders_of: See `AbsentKeys`.
             newest_revision: Of this node.
-            log_checks_absence: Tells whether the log can check that a key has stayed absent.
             time_ms: Returns `Watched.time_ms` for the next revision.
             leads_and_has_applied: See `Replica.leads_and_has_applied`.
             withholds_effects: See `Driver.withholds_effects`.
@@ -175,7 +173,6 @@ class WatchedKeys:
         self._effects = effects
         self._absent = AbsentKeys(effects, holders_of)
         self._newest_revision = newest_revision
-        self._log_checks_absence = log_checks_absence
         self._time_ms = time_ms
 
     def add(self, client: Watcher, key: bytes, revision: int) -> None:
@@ -193,16 +190,13 @@ class WatchedKeys:
 
         A leader that has been replaced unawares is behind, too. The log then checks more, and still exactly.
         """
-        if 0 not in client.watch.revisions.values():
-            return False
-        return not (self._time_ms() and self._leads_and_has_applied())
+        return 0 in client.watch.revisions.values() and not self._leads_and_has_applied()
 
     def settle(self, client: Watcher) -> Deferred | None:
         """Return a reply that comes when `client.watch` shows all applied entries. None: it does."""
         if 0 not in client.watch.revisions.values():
             return None
-        if self._log_checks_absence():
-            client.watch.unseen, client.watch.unseen_ms = self._newest_revision() + 1, self._time_ms()
+        client.watch.unseen, client.watch.unseen_ms = self._newest_revision() + 1, self._time_ms()
         is_settled = self._effects.has_delivered and not self._withholds_effects()
         return None if is_settled else self._effects.when_delivered()
 

@@ -47,6 +47,9 @@ LOG_SHOWN: Final = 10
 
 _FLAGS: Final = ADMIN | NO_SCRIPT | LOADING | STALE
 
+_PAYLOADS: Final = "sanitize-payload"
+"""The flag about RESTORE that Redis shows for a user who was given none."""
+
 _NO_FILE: Final = (
     "This Redis instance is not configured to use an ACL file. You may want to specify users via the ACL "
     "SETUSER command. All nodes keep them, also after a restart. To use a file, set client.acl_file"
@@ -100,11 +103,8 @@ def rule_changes(server: ServerView, name: bytes, rules: Sequence[bytes]) -> lis
     user = server.accounts.present(name) or User(name)
     stored_form(changed(load_user(name, user.text(), compat=server.compat), rules, known_only=True))
     # The user may be deleted before the entry is applied. Then its old rules must not come back.
-    base = user if user.stops_older_nodes else server.accounts.unstored(name)
-    command = [b"ACL", b"SETUSER", name, base.text(), *map(_without_password, rules)]
-    if user.stops_older_nodes:  # They cannot change this user. But they can create it anew.
-        return [[b"ACL", b"DELUSER", name], command]
-    return [command]
+    base = server.accounts.unstored(name)
+    return [[b"ACL", b"SETUSER", name, base.text(), *map(_without_password, rules)]]
 
 
 @command("ACL|DELUSER", arity=-3, flags=_FLAGS, differs=True)
@@ -124,7 +124,7 @@ def getuser(server: ServerView, _client: ClientView, args: Args) -> Reply:
         return None
     root, *others = [selector.describe() for selector in user.selectors]
     passwords = [password.encode() for password in user.passwords]
-    flags = [flag.encode() for flag in user.flags(_payloads(server))]
+    flags = [flag.encode() for flag in user.flags(_PAYLOADS)]
     return {b"flags": SetReply(flags), b"passwords": passwords, **root, b"selectors": others}
 
 
@@ -132,7 +132,7 @@ def getuser(server: ServerView, _client: ClientView, args: Args) -> Reply:
 @shows_shared
 def list_(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """Return the rules of all users."""
-    return [_line(user, _payloads(server)) for user in server.accounts.all()]
+    return [_line(user, _PAYLOADS) for user in server.accounts.all()]
 
 
 @command("ACL|USERS", arity=2, flags=_FLAGS)
@@ -296,7 +296,7 @@ def _load(server: ServerView, path: Path, content: Reply) -> LocalReply:
 
 def users_in(server: ServerView, path: Path, content: bytes) -> dict[bytes, bytes]:
     """Return the rules of the users in an ACL file. Raises ReplyError."""
-    lines = UserLines(server.compat.for_acl_file())
+    lines = UserLines(server.compat)
     for number, error in lines.read(content):
         reason = error.__cause__.text if isinstance(error.__cause__, ReplyError) else error
         raise ReplyError("ERR", f"{path}:{number}: {reason}. Nothing was changed")
@@ -331,11 +331,6 @@ def _line(user: User, payloads: str = "") -> bytes:
     return b" ".join([b"user", user.name, *user.rules(payloads)])
 
 
-def _payloads(server: ServerView) -> str:
-    """Return the flag about RESTORE that Redis shows for a user who was given none."""
-    return "sanitize-payload" if server.compat.redis_7_4 else ""
-
-
 def _without_password(rule: bytes) -> bytes:
     """Return a rule as it goes into the log: passwords must not be there."""
     signs = {b">": "#", b"<": "!"}
@@ -344,7 +339,7 @@ def _without_password(rule: bytes) -> bytes:
 
 
 def _entry(server: ServerView, entry: LogEntry) -> dict[bytes, Any]:
-    fields: dict[bytes, Any] = {
+    return {
         b"count": entry.count,
         b"reason": entry.reason.encode(),
         b"context": entry.context.encode(),
@@ -352,12 +347,10 @@ def _entry(server: ServerView, entry: LogEntry) -> dict[bytes, Any]:
         b"username": entry.user,
         b"age-seconds": round(server.now_ms - entry.updated_ms) / 1000,
         b"client-info": entry.client.rstrip(),
+        b"entry-id": entry.number,
+        b"timestamp-created": entry.created_unix_ms,
+        b"timestamp-last-updated": entry.updated_unix_ms,
     }
-    if server.compat.redis_7_4:
-        fields[b"entry-id"] = entry.number
-        fields[b"timestamp-created"] = entry.created_unix_ms
-        fields[b"timestamp-last-updated"] = entry.updated_unix_ms
-    return fields
 
 
 def _file(server: ServerView) -> Path:

@@ -430,7 +430,7 @@ def _line(server: ServerView, client: ClientView, command_name: str) -> bytes:
         "psub": len(subscriptions.patterns.of(client)),
         "ssub": len(subscriptions.shard_channels.of(client)),
         "multi": -1 if transaction is None else transaction.count,
-        **({"watch": len(client.watch.revisions)} if server.compat.redis_7_4 else {}),
+        "watch": len(client.watch.revisions),
         "qbuf": client.query_bytes,
         "qbuf-free": 0,
         "argv-mem": 0,

@@ -12,13 +12,12 @@ from pathlib import Path
 from typing import Final
 
 from respraft.commands.internal import OLD_NAMES, REPLICATED, parse_setting, refused
-from respraft.compat import HOW_TO_RAISE
 from respraft.config import Config, ConfigError
 from respraft.engine.acl.users import DEFAULT
 from respraft.engine.catalog.definition import ADMIN, LOADING, NO_SCRIPT, STALE, Args, command
 from respraft.engine.catalog.documentation import help_reply
 from respraft.engine.parsing.glob import compile_glob
-from respraft.keyspace.settings import LONG_TIMEOUT, has_setting
+from respraft.keyspace.settings import has_setting
 from respraft.resp.errors import ReplyError, quoted, syntax_error
 from respraft.resp.replies import OK, Reply
 from respraft.runtime.deferred import Deferred
@@ -105,11 +104,8 @@ def _writes_for(server: ServerView, changes: dict[str, bytes]) -> list[Args]:
             writes += rule_changes(server, DEFAULT, rules)
         elif name in SETTINGS:
             config = SETTINGS[name].change(name, value, server.config)
-            is_stored = name in server.machine.settings() and server.compat.replicates_notification_setting
-            if name == NOTIFICATIONS and is_stored:
+            if name == NOTIFICATIONS and name in server.machine.settings():
                 shared += [name.encode(), b"%d" % to_number(config.client.notify_keyspace_events)]
-        elif name == LONG_TIMEOUT and not server.compat.long_commands:
-            raise refused(name, f"it needs feature level 3. {HOW_TO_RAISE}")
         else:
             known_name = OLD_NAMES.get(name, name)
             shared += [known_name.encode(), b"%d" % parse_setting(name, value, REPLICATED[known_name])]

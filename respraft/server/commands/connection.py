@@ -55,27 +55,26 @@ def hello(server: ServerView, client: ClientView, args: list[bytes]) -> Reply:
     protocol = _hello_protocol(args[1]) if len(args) > 1 else client.protocol
     name = client.name
     user = client.user
-    logins: list[Args] = []
+    login: Args | None = None  # Only the last one counts.
     at = 2
     while at < len(args):
         option = args[at].lower()
         if option == b"auth" and at + 2 < len(args):
-            logins.append(args[at + 1 : at + 3])
+            login = args[at + 1 : at + 3]
             at += 3
             continue
         if option != b"setname" or at + 1 == len(args):
             raise ReplyError("ERR", f"Syntax error in HELLO option '{quoted(args[at])}'")
         name = check_printable(args[at + 1], "Client names")
         at += 2
-    is_7_4 = server.compat.redis_7_4
-    for user_name, password in logins[-1:] if is_7_4 else logins:
-        user = server.accounts.log_in(client, user_name, password, command=args[0])
-    if not (client.authenticated or logins):
+    if login is not None:
+        user = server.accounts.log_in(client, login[0], login[1], command=args[0])
+    elif not client.authenticated:
         raise ReplyError(
             "NOAUTH",
-            "HELLO must be called with the client already authenticated, otherwise the HELLO "
-            f"{'<proto> ' if is_7_4 else ''}AUTH <user> <pass> option can be used to authenticate the client "
-            "and select the RESP protocol version at the same time",
+            "HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH "
+            "<user> <pass> option can be used to authenticate the client and select the RESP protocol "
+            "version at the same time",
         )
     server.subscriptions.note_login(client, user)
     client.user = user

@@ -68,7 +68,7 @@ def list_(server: ServerView, _client: ClientView, _args: Args) -> Reply:
 
 def modules(server: ServerView) -> list[tuple[str, int]]:
     """Return the names of the modules, and their versions in Redis Stack 7.4."""
-    built_in = [("ReJSON", 20800), ("search", 21000)] if server.compat.json_and_search else []
+    built_in = [("ReJSON", 20800), ("search", 21000)]
     return built_in if server.slots is None else built_in[:1]
 
 

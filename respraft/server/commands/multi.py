@@ -51,7 +51,6 @@ def multi(server: ServerView, client: ClientView, _args: Args) -> Reply:
     config = server.config
     client.transaction = Transaction(
         client.database,
-        allows_long=server.table.allows_long_commands(),
         bytes_max=config.client.query_buffer_bytes_max if is_small(config.node.memory_bytes) else BYTES_MAX,
     )
     return OK
@@ -97,11 +96,11 @@ def _run(server: ServerView, client: ClientView, transaction: Transaction, caugh
         return caught_up
     if transaction.failed:
         raise ReplyError("EXECABORT", "Transaction discarded because of previous errors.")
-    if watch.changed or watch.is_unknown:
+    if watch.changed or watch.is_lost:
         server.stats.meter.watch_fallbacks += not watch.changed
         return NULL_ARRAY
     has_time = any(_is_time(args) for _, args in transaction.local)
-    asks_time = has_time and server.machine.tells_time() and server.compat.exact_time
+    asks_time = has_time and server.machine.tells_time()
     changes = None
     if transaction.local and changes_subscriptions(server, transaction):
         changes = TransactionChanges(server, client, transaction)

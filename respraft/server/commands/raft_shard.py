@@ -1,7 +1,6 @@
 """RAFT.SHARD: what `respraft shard` sends. Maps and descriptions are JSON."""
 
 from hashlib import sha256
-from typing import Final
 
 import msgspec
 from msgspec import msgpack
@@ -9,7 +8,6 @@ from msgspec.structs import replace
 
 from respraft.commands.moves import NO_MOVE
 from respraft.commands.shards import Shared
-from respraft.compat import HOW_TO_RAISE
 from respraft.config.defaults import NEEDS_PORTS
 from respraft.engine.catalog.definition import Args
 from respraft.engine.catalog.documentation import argument
@@ -24,12 +22,6 @@ from respraft.sharding.addresses import meet_command
 from respraft.sharding.description import Description
 from respraft.sharding.directory import SHARED, VERSIONS
 
-LEVEL: Final = 4
-
-
-_RENAMING_LEVEL: Final = 5
-"""Earlier releases keep the name of their map in SHARD SETTLE."""
-
 
 @raft_command(
     "SHARD",
@@ -41,8 +33,6 @@ def shard(server: ServerView, _client: ClientView, args: Args) -> LocalReply | P
     """Show or change this group of a sharded cluster. Use the program `respraft shard`."""
     if not server.config.peer.listen:
         raise ReplyError("ERR", NEEDS_PORTS)
-    if not server.compat.has_commands_of(LEVEL):
-        raise ReplyError("ERR", f"sharding needs feature level {LEVEL}. {HOW_TO_RAISE}")
     match [arg.upper() if place == 0 else arg for place, arg in enumerate(split_name(args)[1])]:
         case [b"STATUS"]:
             return server.groups.later(_describe(server, is_current=server.slots is None))
@@ -56,8 +46,7 @@ def shard(server: ServerView, _client: ClientView, args: Args) -> LocalReply | P
             repaired = _own_map(server, text)
             if server.slots is None or server.slots.group != repaired.group:
                 raise ReplyError("ERR", "this is not the map of this group")
-            may_rename = server.groups.is_replaced() and server.compat.has_commands_of(_RENAMING_LEVEL)
-            if repaired.name != server.slots.map.name and not may_rename:
+            if repaired.name != server.slots.map.name and not server.groups.is_replaced():
                 raise ReplyError(
                     "ERR", "this is not the map of this group. Only a restored one takes a new name"
                 )

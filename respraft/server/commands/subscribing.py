@@ -106,7 +106,7 @@ def _names_in(server: ServerView, client: ClientView, commands: Iterable[Args]) 
 
 def changes_subscriptions(server: ServerView, transaction: Transaction) -> bool:
     """Tell whether a transaction needs `TransactionChanges`."""
-    if server.pubsub.cuts is None or not server.compat.places_subscriptions:
+    if server.pubsub.cuts is None:
         return False
     return any(args[0].upper() in CHANGES for _, args in transaction.local)
 

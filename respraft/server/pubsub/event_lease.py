@@ -27,13 +27,11 @@ class EventLease:
         self,
         *,
         stored: Callable[[], int],
-        is_supported: Callable[[], bool],
         submit: Callable[[Bundle], Refusal | None],
         when_delivered: Callable[[], Deferred],
     ) -> None:
         """`stored` returns `Settings.event_lease`. `when_delivered` is that of the `EffectQueue`."""
         self._stored = stored
-        self._is_supported = is_supported
         self._submit = submit
         self._when_delivered = when_delivered
         self._seen = stored()
@@ -44,7 +42,7 @@ class EventLease:
     def acquire(self, *, is_keeping: bool) -> Deferred | None:
         """Return what a new subscriber must wait for, if anything. Its reply is False after a refusal."""
         self._look()
-        if not self._is_supported() or (is_keeping and self._seen and self._age_s < RENEW_S):
+        if is_keeping and self._seen and self._age_s < RENEW_S:
             return None
         acquired = Deferred()
         self._next.append(acquired)
@@ -58,7 +56,7 @@ class EventLease:
         if not has_subscribers:
             if self._seen and self._age_s >= UNUSED_S:
                 self._propose(b"DROP", b"%d" % self._seen)
-        elif self._is_supported() and (not self._seen or self._age_s >= RENEW_S):
+        elif not self._seen or self._age_s >= RENEW_S:
             self._propose(b"KEEP")
 
     def answer(self, answer: Answer) -> None:

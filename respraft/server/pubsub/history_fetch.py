@@ -41,8 +41,7 @@ class HistoryFetch(BusReceiver):
         self._is_ready = is_ready
         self._bytes_max = min(CHANGE_BYTES_MAX, message_bytes_max // 2)
         self._peers: set[NodeId] = set()
-        self.sources: set[NodeId] = set()
-        """The peers that may have more."""
+        self._sources: set[NodeId] = set()  # The peers that may have more.
         self._ticks_left = 0
         self._keeps_unready = False
         self._waiting: list[Deferred] = []
@@ -67,7 +66,7 @@ class HistoryFetch(BusReceiver):
     def tick(self) -> None:
         """Ask again, unless a piece has come since the last tick."""
         if self._ticks_left < PATIENCE_TICKS:
-            self._ask(self.sources)
+            self._ask(self._sources)
         self._ticks_left -= 1
         if not self.is_running:
             self._end()
@@ -78,7 +77,7 @@ class HistoryFetch(BusReceiver):
 
     def link_down(self, peer: NodeId) -> None:
         self._peers.discard(peer)
-        self.exhausted(peer)
+        self._exhausted(peer)
 
     def on_bus_message(self, sender: NodeId, data: bytes) -> None:
         """Answer a request, or take a piece."""
@@ -89,31 +88,27 @@ class HistoryFetch(BusReceiver):
         elif message.before == self._feed.wanted_before:
             if message.known_from < message.before:
                 self._feed.prepend(message)
-                self.progressed()
+                self._ticks_left = PATIENCE_TICKS
                 self._ask({sender})
             else:
-                self.exhausted(sender)
+                self._exhausted(sender)
 
-    def progressed(self) -> None:
-        """Note that changes have arrived."""
-        self._ticks_left = PATIENCE_TICKS
-
-    def exhausted(self, peer: NodeId) -> None:
+    def _exhausted(self, peer: NodeId) -> None:
         """Go on without a peer."""
-        if peer in self.sources:
-            self.sources.remove(peer)
-            self._ask(self.sources)
+        if peer in self._sources:
+            self._sources.remove(peer)
+            self._ask(self._sources)
 
     def _begin(self, peers: set[NodeId]) -> None:
-        self.sources |= peers
+        self._sources |= peers
         self._ticks_left = PATIENCE_TICKS
         self._keeps_unready = not self._is_ready()
         self._ask(peers)
 
     def _ask(self, peers: set[NodeId]) -> None:
         before = self._feed.wanted_before
-        if before is None or not self.sources:
-            self.sources.clear()
+        if before is None or not self._sources:
+            self._sources.clear()
             self._end()
             return
         for peer in sorted(peers):

@@ -91,8 +91,6 @@ class RemoteSubscribers(BusReceiver):
         """How many names of all kinds the other nodes have told."""
         self.changes = 0
         """Grows when a number changes, here or on another node."""
-        self.knows_hashes: Callable[[NodeId], bool] = lambda _peer: True
-        """Tells whether a node may be told a long name. An older one would list its hash as a channel."""
 
     def changed(self, kind: int, name: bytes) -> None:
         """Tell the others at the end of this pass that the number of subscribers has changed."""
@@ -130,7 +128,7 @@ class RemoteSubscribers(BusReceiver):
     def on_bus_message(self, sender: NodeId, data: bytes) -> None:
         """Take the numbers that a node tells. Raises ValueError if it makes no sense."""
         if len(data) > BUS_MESSAGE_BYTES_MAX:
-            return  # Older nodes send such bus messages if clients subscribe to many long names.
+            return
         changes = decoded(_decode, data)
         node = self._nodes.setdefault(sender, _Names())
         self.changes += 1
@@ -185,7 +183,7 @@ class RemoteSubscribers(BusReceiver):
             try:
                 node.patterns.add(name)
             except ReplyError:
-                return  # Older nodes allow more patterns of some kinds. They are not counted.
+                return  # Above the limits for patterns. It is not counted.
         node.counts[kind, name] = number
         self.names_total += 1
         node.bytes += len(name) + NAME_BYTES
@@ -199,11 +197,9 @@ class RemoteSubscribers(BusReceiver):
             node.patterns.remove(name)
 
     def _send(self, peers: Iterable[NodeId], names: list[Name]) -> None:
-        changes = [(kind, _as_told(name), self._count(kind, name)) for kind, name in names]
-        data, short = _encode(changes), [each for each in changes if len(each[1]) <= NAME_BYTES_MAX]
+        data = _encode([(kind, _as_told(name), self._count(kind, name)) for kind, name in names])
         for peer in peers:
-            takes_all = len(short) == len(changes) or self.knows_hashes(peer)
-            self._send_to(peer, data if takes_all else _encode(short))
+            self._send_to(peer, data)
 
 
 def _as_told(name: bytes) -> bytes:

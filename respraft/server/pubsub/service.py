@@ -1,9 +1,7 @@
 """The service behind SUBSCRIBE, keyspace notifications and RAFT.WATCH: it creates their parts."""
 
 import asyncio
-from collections.abc import Callable
 
-from respraft.compat import CURRENT, Compat
 from respraft.engine.served_machine import ServedMachine
 from respraft.keyspace.settings import EVENT_LEASE
 from respraft.node.node import ConsensusNode
@@ -14,20 +12,13 @@ from respraft.server.pubsub.change_feed import SETTING, ChangeFeed
 from respraft.server.pubsub.cuts import Cuts
 from respraft.server.pubsub.event_lease import EventLease
 from respraft.server.pubsub.history_fetch import HistoryFetch
-from respraft.server.pubsub.older_history import OlderHistory
 from respraft.server.pubsub.subscriptions import Subscriptions
 
 
 class PubSub(Service):
     name = "pub/sub"
 
-    def __init__(
-        self,
-        services: Services,
-        effects: EffectQueue,
-        subscriptions: Subscriptions,
-        compat: Callable[[], Compat] = lambda: CURRENT,
-    ) -> None:
+    def __init__(self, services: Services, effects: EffectQueue, subscriptions: Subscriptions) -> None:
         node: ConsensusNode[ServedMachine] = services.node
         machine, peer = node.machine, node.config.peer
         self._readiness = node.replica.readiness
@@ -36,7 +27,6 @@ class PubSub(Service):
         """None: subscriptions have no place in the log, and change at once."""
         self.event_lease = EventLease(
             stored=lambda: machine.settings().get(EVENT_LEASE, 0),
-            is_supported=lambda: compat().keeps_events,
             submit=node.driver.submit,
             when_delivered=effects.when_delivered,
         )
@@ -52,12 +42,11 @@ class PubSub(Service):
             is_ready=lambda: self._readiness.is_ready,
             message_bytes_max=min(peer.message_bytes_max, peer.queue_bytes_max),
         )
-        self._older_history = OlderHistory(node, self.change_feed, self.history_fetch)
         services.bus.receive(subscriptions.remote, self.history_fetch)
 
     def start(self, jobs: Jobs) -> None:
-        for work in (self._renew_lease, self.history_fetch.tick, self._older_history.tick):
-            jobs.every(TICK_S, work)
+        jobs.every(TICK_S, self._renew_lease)
+        jobs.every(TICK_S, self.history_fetch.tick)
 
     @property
     def unready(self) -> str:

@@ -25,7 +25,7 @@ from respraft.runtime.effect_queue import EffectQueue
 _KINDS: Final = struct.Struct("<I")
 
 _ALL_COMMITS: Final = 1 << 31
-"""Stands among the kinds. No effect has it, so an older leader ignores it."""
+"""Stands among the kinds. No effect has it."""
 
 READERS_TICKS: Final = 60
 """A follower wants all commits for so long after its last stale read."""

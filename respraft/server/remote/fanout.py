@@ -64,7 +64,6 @@ class FanOut(BusReceiver):
         *,
         send: Send,
         answer: Callable[[Args, int], tuple[Part, int]],
-        understood: Callable[[], bool],
         is_awaited: Callable[[NodeId], bool] = lambda _peer: True,
     ) -> None:
         """Begin without other nodes.
@@ -75,13 +74,11 @@ class FanOut(BusReceiver):
             answer: Runs a command of another node's client for the clients of this node, beginning after the
                 client with an id. Returns a part of the reply, and the id after which the next part begins;
                 0: this was the last part.
-            understood: Whether all nodes understand such questions.
             is_awaited: Whether the reply waits for a node. Others run the command, too.
         """
         self._loop = loop
         self._send_to = send
         self._answer = answer
-        self._understood = understood
         self._is_awaited = is_awaited
         self._peers: set[NodeId] = set()
         self._questions: dict[int, _Question] = {}
@@ -94,7 +91,7 @@ class FanOut(BusReceiver):
             args: The command. It has been checked.
             make_reply: Gets what the other nodes reply, and returns the reply to the client.
         """
-        if not self._peers or not self._understood():
+        if not self._peers:
             return make_reply([])
         self._last += 1
         awaited = set(filter(self._is_awaited, self._peers))

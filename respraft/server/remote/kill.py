@@ -46,11 +46,6 @@ class _Found(enum.IntFlag):
 class LongCommands(Protocol):
     """The long commands that one node knows."""
 
-    @property
-    def exist(self) -> bool:
-        """Whether the feature level has long commands."""
-        ...
-
     def write(self) -> Args | None:
         """Return the long write in front of which this node waits."""
         ...
@@ -72,10 +67,6 @@ class OfNode(LongCommands):
     def __init__(self, node: ConsensusNode[Any]) -> None:
         self._node = node
         self._replica = node.replica
-
-    @property
-    def exist(self) -> bool:
-        return self._replica.compat.long_commands
 
     def write(self) -> Args | None:
         status = self._replica.gate.status(self._node.driver.now_ms)
@@ -138,9 +129,7 @@ class Kills:
     def kill(self, code: Code | None) -> Reply | Deferred:
         """End the long write, or else all long reads, that run this kind of code. None: of any kind."""
         request = _Request(code)
-        if not self._commands.exist:
-            request.finish()
-        elif not self._kill_write(request):
+        if not self._kill_write(request):
             self._look_here(request)
             question = [QUESTION, b"" if code is None else code.value]
             self._fanout.ask(question, partial(self._peers_have_looked, request))

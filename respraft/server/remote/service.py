@@ -45,7 +45,6 @@ class Remote(Service):
             loop,
             send=send(FanOut),
             answer=answer,
-            understood=lambda: replica.compat.fans_out_client_commands,
             is_awaited=self._is_awaited,
         )
         self.kills = Kills(loop, self.fanout, OfNode(node))

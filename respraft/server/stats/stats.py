@@ -39,8 +39,8 @@ class Stats(Service):
         client_totals: Callable[[], Counters],
         call_soon: Callable[[Callable[[], None]], object],
         *,
-        views: Views = lambda own, _members, _peers: [own],
-        events: EventLog | None = None,
+        views: Views,
+        events: EventLog,
     ) -> None:
         """Begin to count.
 
@@ -56,7 +56,7 @@ class Stats(Service):
         self._node = node = services.node
         self._machine: ServedMachine = node.machine
         self._client_totals = client_totals
-        self.views = views
+        self._views = views
         self._started_s = time.monotonic()
         self._told_us = 0  # By TIME.
         self._reset_at = self.totals()
@@ -67,7 +67,7 @@ class Stats(Service):
         self.slow_log = SlowLog(self.meter, config, time.time, call_soon)
         self._defects = RecentRise(lambda: self.meter.internal_errors, time.monotonic)
         self.errors = ErrorCounts()
-        self.events = EventLog() if events is None else events
+        self.events = events
         self.rates = Rates(self.totals, time.monotonic)
         self.refusal = RecentRefusal(
             time.monotonic, lambda: (node.replica.counters.own_batches, node.replica.leader)
@@ -86,11 +86,8 @@ class Stats(Service):
     def wall_ms(self) -> int:
         """Return the cluster's Unix time, or that of this node's clock if the node does not know it."""
         self._node.driver.catch_up()
-        replica = self._node.replica
-        unix_ms, own_ms = replica.wall_offset.unix_ms(), time.time_ns() // 1_000_000
-        if unix_ms is not None:
-            return unix_ms
-        return own_ms if replica.compat.wall_offset else max(replica.log_time_ms, own_ms)
+        unix_ms = self._node.replica.wall_offset.unix_ms()
+        return time.time_ns() // 1_000_000 if unix_ms is None else unix_ms
 
     def next_time_us(self) -> int:
         """Return the same in microseconds, for TIME. It rises with each call, unless the clocks are set."""
@@ -113,7 +110,7 @@ class Stats(Service):
     def reports(self) -> Sequence[NodeView]:
         """Return the report of this node, and those that it has of the other members."""
         status = self.raft_status()
-        return self.views(self._services.view(status), status.members, self._node.network.status())
+        return self._views(self._services.view(status), status.members, self._node.network.status())
 
     def snapshots(self) -> list[SnapshotStatus]:
         """Return the states on this node's disk."""

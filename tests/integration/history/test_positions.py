@@ -4,9 +4,7 @@ import signal
 
 import pytest
 
-from tests.integration.eventually import eventually
 from tests.integration.history.feed import ask, is_compacted, sent, written
-from tests.integration.releases import COMMITS, code_of
 
 
 def assert_resumes(cluster, node_id, position, revisions):
@@ -31,30 +29,6 @@ def test_a_position_outlasts_a_rolling_restart(cluster, end, busy):
     cluster.start(3)
     for node_id in cluster.nodes:
         assert_resumes(cluster, node_id, position, revisions)
-
-
-@pytest.mark.release
-@pytest.mark.parametrize(("keys", "is_idle"), [("*", True), ("*", False), ("other", False)])
-def test_a_position_outlasts_an_upgrade_unless_changes_may_be_hidden(make_cluster, tmp_path, keys, is_idle):
-    cluster = make_cluster(nodes=2)
-    present = cluster.nodes[1].code
-    for node in cluster.nodes.values():
-        node.code = code_of(COMMITS["0.5.0"], tmp_path)
-    position = ask(cluster.start(), 2, "RAFT.WATCH quiet")[2]
-    revisions = [written(cluster, 2, "quiet")]
-    if not is_idle:  # A long write, after which only a later change shows the end of the history.
-        ask(cluster, 2, 'EVAL \'redis.call("SET", "other", 1) for i = 1, 3e7 do end\' 0')
-        assert b"long_writes:completed=1," in ask(cluster, 2, "INFO raft")
-    assert ask(cluster, 1, f"ACL SETUSER default resetkeys ~{keys}") == b"OK"
-    for node_id, node in cluster.nodes.items():
-        cluster.stop(node_id)
-        node.code = present
-        cluster.start()
-        if not is_idle:
-            written(cluster, node_id, "other")
-        eventually(lambda each=node_id: is_compacted(cluster, each, position) == (keys != "*"))
-    if keys == "*":
-        assert_resumes(cluster, 2, position, revisions)
 
 
 def test_a_single_node_tells_the_position_that_outlasts_its_restart(make_cluster):

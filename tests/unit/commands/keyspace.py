@@ -4,6 +4,7 @@ import random
 import shlex
 
 from respraft.commands.registry import lookup
+from respraft.compat import FEATURE_LEVEL
 from respraft.engine.catalog.definition import Kind
 from respraft.engine.effect_types import KeyEffect
 from respraft.engine.effects import ALL_EFFECTS
@@ -32,7 +33,10 @@ OTHER_TYPE = 0x0E
 
 
 class Keyspace:
-    """Runs one command at a time, as a client with nobody else around would see it."""
+    """Runs one command at a time, as a client with nobody else around would see it.
+
+    It has the newest feature level. `machine.use_level` sets another one.
+    """
 
     def __init__(
         self, now_ms: int = NOON_MS, *, other_type: bytes | None = None, cache_bytes: int = CACHE_BYTES_MAX
@@ -48,6 +52,7 @@ class Keyspace:
         self.machine = KeyspaceMachine(
             self._store, lookup=lookup, rng=random.Random(0), read_bytes_max=cache_bytes
         )
+        self.machine.use_level(FEATURE_LEVEL)
         self.machine.want_effects(ALL_EFFECTS)
         self.effects: list[KeyEffect] = []
         """Of all commands so far."""

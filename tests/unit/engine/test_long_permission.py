@@ -4,7 +4,7 @@ from typing import Final
 
 import pytest
 
-from respraft.compat import CURRENT, at_level
+from respraft.compat import CURRENT
 from respraft.engine.acl.rules import User, changed, load_user, stored_form
 from respraft.engine.acl.users import all_attributed
 from respraft.engine.multi import encode_transaction
@@ -51,11 +51,9 @@ def test_the_rule_allows_and_forbids_no_command() -> None:
     assert user_with(b"+@all -@long -del").text().endswith(b" +@all -del -@long")
 
 
-def test_the_rule_is_refused_in_a_selector_and_below_level_3() -> None:
+def test_the_rule_is_refused_in_a_selector() -> None:
     with pytest.raises(ReplyError, match="cannot be in a selector"):
         user_with(b"(+eval -@long)")
-    with pytest.raises(ReplyError, match="needs feature level 3"):
-        changed(User(b"u", compat=at_level(2)), [b"-@long"], known_only=True)
 
 
 @pytest.mark.parametrize("name", [b"default", b"u"])

@@ -13,6 +13,7 @@ from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK
 from respraft.server.commands.table import COMMANDS
 from tests.unit.commands.keyspace import Keyspace
+from tests.unit.server.commands.fakes import FakeClient, make_accounts
 
 ODD: Final = (
     *(b"", b" ", b"  ", b"\n", b"\r", b"\t", b"\0", b"(", b")", b'"', b"'", b"\\", b"|", b"*", b"["),
@@ -131,10 +132,9 @@ def test_unusual_rules_are_stored(rules: str) -> None:
 @pytest.mark.parametrize(
     "rule", [b"+select|0 1", b"+select|0 +get", b"+select|0\n", b"+get|\0", b"(+get|\0)"]
 )
-@pytest.mark.parametrize("level", [1, 2, 3])
-def test_a_client_cannot_send_a_first_argument_with_white_space(rule: bytes, level: int) -> None:
+def test_a_client_cannot_send_a_first_argument_with_white_space(rule: bytes) -> None:
     with pytest.raises(ReplyError, match="can't contain spaces"):
-        changed(User(b"x", compat=compat.at_level(level)), [rule], known_only=True)
+        changed(User(b"x"), [rule], known_only=True)
 
 
 @pytest.mark.parametrize(
@@ -164,16 +164,33 @@ def test_an_unreadable_user_keeps_what_is_certain_until_it_is_repaired(
     assert users[b"x"].text().endswith(kept)
 
 
-def test_writes_that_older_nodes_have_acknowledged_for_an_unreadable_default_user_replay() -> None:
+def test_entries_below_level_3_do_not_check_an_unreadable_default_user() -> None:
     keyspace = at_level(2)
     rules = (b"on", b"nopass", b"~*", b"+@all", b"-set", b"-select", b"+select|0 1")
     assert set_user(keyspace, b"default", *rules) == OK
     assert keyspace.apply([b"SET", b"a", b"1"]) == OK
     assert keyspace.apply(encode_transaction([[b"SET", b"a", b"2"]], [0])) == [OK]
-    assert "cannot be loaded" in set_user(keyspace, b"default", b"reset").text, "older nodes fail, too"
+    assert "cannot be loaded" in set_user(keyspace, b"default", b"reset").text
     keyspace.machine.use_level(3)
     assert keyspace.apply([b"SET", b"a", b"3"]).code == "NOPERM"
     assert keyspace.apply([b"INCR", b"a"]) == 3
+
+
+def test_before_the_raise_a_client_is_checked_as_after_it() -> None:
+    keyspace = at_level(1)
+    assert set_user(keyspace, b"x", b"on", b"+get", b"-@read", b"+set", b"~a") == OK
+    assert set_user(keyspace, b"damaged", b"on", b"~*", b"+set", b"+select|0 1") == OK
+    accounts = make_accounts(users=keyspace.machine.users)
+
+    def checks() -> list[object]:
+        lines = [[b"GET", b"a"], [b"SET", b"a", b"1"], [b"SET", b"b", b"1"]]
+        clients = [FakeClient(1, user=accounts[name]) for name in (b"x", b"damaged")]
+        return [accounts.check_for(client)(args) for client in clients for args in lines]
+
+    before = checks()
+    keyspace.machine.use_level(compat.LIVE_LEVEL_MIN)
+    assert before == checks()
+    assert [isinstance(each, Definition) for each in before] == [False, True, False, False, True, True]
 
 
 def test_acl_load_stores_nothing_if_one_user_cannot_be_loaded() -> None:

@@ -5,7 +5,7 @@ from typing import Final
 import pytest
 
 from respraft.commands.registry import lookup
-from respraft.compat import at_level
+from respraft.compat import LIVE_LEVEL_MIN, at_level
 from respraft.engine.budget import READ_WORK_MAX, WRITE_WORK_MAX
 from respraft.engine.catalog.definition import FIRST, FLAG_NAMES, Definition, Kind, counted, keys_of
 from respraft.engine.catalog.documentation import published, published_at
@@ -186,33 +186,36 @@ def test_keys_after_their_number(words: str, keys: str) -> None:
         ("touch", READ_WORK_MAX),
     ],
 )
-def test_a_command_with_too_many_arguments_is_refused_below_level_3(name: str, most: int) -> None:
-    table = CommandTable([lookup(name.encode())], allows=lambda level: level <= 2)
-    args = [name.encode(), *[b"k"] * most]
-    assert isinstance(table.check(args), Definition)
-    refusal = table.check([*args, b"k"])
-    assert isinstance(refusal, ReplyError)
-    assert f"too many arguments for '{name}' command: at most {most}." in str(refusal)
+def test_a_command_with_very_many_arguments_is_admitted_as_a_long_one(name: str, most: int) -> None:
+    definition = lookup(name.encode())
+    assert definition is not None and definition.args_max == 1 + most
+    assert CommandTable([definition]).check([name.encode(), *[b"k"] * (most + 1)]) is definition
+
+
+def test_a_command_of_the_oldest_live_level_is_admitted_before_the_raise() -> None:
+    """It then waits for the raise."""
+    definition = Definition(name=b"NEW", arity=1, kind=Kind.WRITE, level=LIVE_LEVEL_MIN)
+    assert CommandTable([definition], allows=lambda wanted: wanted <= 1).check([b"NEW"]) is definition
 
 
 def test_a_command_above_the_feature_level_of_the_cluster_is_refused() -> None:
     old = Definition(name=b"OLD", arity=1, kind=Kind.WRITE)
-    new = Definition(name=b"NEW", arity=1, kind=Kind.WRITE, level=2)
-    level = 1
+    new = Definition(name=b"NEW", arity=1, kind=Kind.WRITE, level=LIVE_LEVEL_MIN + 1)
+    level = LIVE_LEVEL_MIN
     table = CommandTable([old, new], allows=lambda wanted: wanted <= level)
     assert table.check([b"OLD"]) is old
     refusal = table.check([b"NEW"])
-    assert isinstance(refusal, ReplyError) and "'new' needs feature level 2" in refusal.text
+    assert isinstance(refusal, ReplyError) and f"'new' needs feature level {new.level}" in refusal.text
     assert "confirm the upgrade" in refusal.text
-    level = 2
+    level += 1
     assert table.check([b"NEW"]) is new
 
 
 def test_only_the_new_arguments_of_a_command_need_its_feature_level():
-    longer = Definition(name=b"OLD", arity=-2, earlier_arity=2, kind=Kind.WRITE, level=3)
-    table = CommandTable([longer], allows=lambda wanted: wanted <= 2)
+    longer = Definition(name=b"OLD", arity=-2, earlier_arity=2, kind=Kind.WRITE, level=100)
+    table = CommandTable([longer], allows=lambda wanted: wanted < 100)
     assert table.check([b"OLD", b"k"]) is longer
-    assert "'old' with these arguments needs feature level 3" in table.check([b"OLD", b"k", b"MORE"]).text
+    assert "'old' with these arguments needs feature level 100" in table.check([b"OLD", b"k", b"MORE"]).text
 
 
 @pytest.mark.parametrize("command", [[b"NEW", b"k"], [b"OLD", b"k", b"MORE"]])

@@ -254,7 +254,7 @@ def test_a_push_brings_tries_for_all_clients_that_get_its_element(waits: list[st
     node = Node()
     node("XGROUP CREATE s g $ MKSTREAM", "XGROUP CREATE s h $")
     replies = [node.wait(line) for line in waits]
-    node.stands_still = True
+    node.stands_still, node.tries = True, 0
     node.push(push)
     assert node.tries == 1 + len(waits)
     node.stands_still = False
@@ -290,10 +290,10 @@ def test_consumers_learn_soon_that_another_type_has_replaced_their_stream() -> N
     node("XGROUP CREATE s g $ MKSTREAM")
     replies = [node.wait(f"XREADGROUP GROUP g {name} BLOCK 0 STREAMS s >") for name in ("one", "two")]
     node.keyspace("SET s x")
-    node.loop.sleep(CHECK_S)
-    assert [str(reply.reply).split()[0] for reply in replies] == ["UNBLOCKED"] * 2
-    node.loop.sleep(CHECK_S)
-    assert not node.loop.handles and node.tries == 0
+    node.sleep(CHECK_S)
+    assert list(map(code_of, replies)) == ["WRONGTYPE"] * 2
+    node.sleep(CHECK_S)
+    assert not node.loop.handles
 
 
 def test_the_number_of_keys_that_clients_wait_for_is_limited() -> None:
@@ -343,6 +343,7 @@ def test_a_client_that_begins_to_wait_without_a_leader_gets_the_next_entry() -> 
 def test_the_work_for_a_client_does_not_grow_with_the_other_clients_of_its_stream(line: str) -> None:
     node, clients = Node(), 50
     node(*[f"XGROUP CREATE s {number} $ MKSTREAM" for number in range(clients)])
+    node(*[f"XGROUP CREATECONSUMER s {number} me" for number in range(clients)])
     replies = [node.wait(line.format(number)) for number in range(clients)]
     node.sleep(5)
     assert all(reply.resolved for reply in replies)
@@ -564,7 +565,7 @@ def test_a_timeout_gives_no_nil_after_an_acknowledged_push(line: str, push: str)
     node = node_for(line)
     reply = node.wait(line.format(100))
     node.behind = [push.format("high")]
-    if "GROUP" not in line:
+    if not line.startswith("X"):  # For streams, that is an error.
         node.behind.append("SET low another-type")
     node.sleep(100)
     assert reply.resolved and not is_nil(reply.reply) and not isinstance(reply.reply, ReplyError)
@@ -598,11 +599,11 @@ def test_the_key_that_was_filled_first_loses_its_place_when_it_changes_before_th
     assert reply.reply == [b"high", b"2"]
 
 
-def test_clients_get_from_the_key_that_a_transaction_fills_first() -> None:
+def test_clients_get_from_their_first_key_that_a_transaction_has_filled() -> None:
     node = Node()
     replies = [node.wait("BLPOP a b 0") for _ in range(3)]
     node.push("RPUSH b 1 2", "RPUSH a 3")
-    assert [reply.reply for reply in replies] == [[b"b", b"1"], [b"b", b"2"], [b"a", b"3"]]
+    assert [reply.reply for reply in replies] == [[b"a", b"3"], [b"b", b"1"], [b"b", b"2"]]
 
 
 # -- Cost ----------------------------------------------------------------------------------------------
@@ -611,6 +612,8 @@ def test_clients_get_from_the_key_that_a_transaction_fills_first() -> None:
 @pytest.mark.parametrize("line", [line for line, _ in _ALL])
 def test_a_blocked_client_needs_one_barrier_and_then_nothing(line: str) -> None:
     node = node_for(line)
+    if "GROUP" in line:
+        node("XGROUP CREATECONSUMER high g me", "XGROUP CREATECONSUMER low g me")
     state = node.keyspace.machine.digest()
     node.wait(line.format(0))
     for _ in range(5):
@@ -649,6 +652,7 @@ def test_only_consumers_for_whom_there_are_entries_are_tried() -> None:
     node = Node()
     node("XGROUP CREATE s g $ MKSTREAM")
     replies = [node.wait(f"XREADGROUP GROUP g {name} COUNT 2 BLOCK 0 STREAMS s >") for name in "abcd"]
+    node.tries = 0
     node(*[f"XADD s 1-{number} a b" for number in (1, 2, 3, 4)], "XDEL s 1-2")
     assert [reply.resolved for reply in replies] == [True, True, False, False] and node.tries == 2
 
@@ -695,6 +699,7 @@ def test_a_consumer_that_reaches_the_limit_for_work_is_forgotten() -> None:
     node("XGROUP CREATE s g $ MKSTREAM")
     for number in range(1, 4):
         node(f"XADD s {number}-1" + " a b" * 40_000)
+    node("ACL SETUSER default 'on nopass ~* &* +@all' -@long")
     assert "too much work" in str(node.wait("XREADGROUP GROUP g me BLOCK 0 STREAMS s >").reply)
     node("XTRIM s MAXLEN 0")
     assert_nobody_takes_entries(node)
@@ -759,7 +764,6 @@ def test_a_move_does_not_block_while_a_disk_is_nearly_full() -> None:
 
 def test_a_move_that_a_full_disk_refuses_does_not_keep_another_client_from_its_element() -> None:
     node = Node()
-    node.keyspace.machine.use_level(7)
     node("RPUSH source x y", "RPUSH other z")
     move, pop = node.wait("BLMOVE b target LEFT LEFT 0"), node.wait("BLPOP a b 0")
     node("SHORTAGE BEGIN 1")
@@ -816,7 +820,6 @@ def test_a_client_gets_its_element_after_a_long_write_and_never_busy(timeout: in
 
 def node_with_group() -> Node:
     node = Node()
-    node.keyspace.machine.use_level(3)
     node("XGROUP CREATE s g $ MKSTREAM")
     return node
 
@@ -850,7 +853,7 @@ def test_all_consumers_of_a_stream_that_goes_get_the_error_of_their_command(chan
     assert set(map(code_of, replies)) == {code}
 
 
-def test_from_level_3_the_order_of_keys_decides_after_a_transaction() -> None:
+def test_the_order_of_keys_decides_after_a_transaction() -> None:
     node = node_with_group()
     reply = node.wait("BLPOP a b 0")
     node.push("RPUSH b 1", "RPUSH a 2")

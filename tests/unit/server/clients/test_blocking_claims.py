@@ -6,9 +6,8 @@ from respraft.resp.replies import NULL_ARRAY
 from tests.unit.server.clients.test_blocking import Node, code_of
 
 
-def node_with_pending(count, level=3):
+def node_with_pending(count):
     node = Node()
-    node.keyspace.machine.use_level(level)
     node("XGROUP CREATE s g 0 MKSTREAM", *[f"XADD s {number} a b" for number in range(1, count + 1)])
     node("XREADGROUP GROUP g first STREAMS s >")
     return node
@@ -124,7 +123,3 @@ def test_the_wait_ends_with_the_group():
     node("XGROUP DESTROY s g")
     pass_time(node, 100)
     assert code_of(reply) == "NOGROUP"
-
-
-def test_below_level_3_claim_is_refused_at_once():
-    assert str(wait(node_with_pending(0, level=2), 100).reply) == "ERR syntax error"

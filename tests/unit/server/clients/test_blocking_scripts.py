@@ -97,12 +97,10 @@ def test_a_client_of_several_keys_overtakes_nobody_at_another_key() -> None:
     assert first.resolved and not second.resolved
 
 
-@pytest.mark.parametrize(("level", "commands"), [(1, 1), (3, 2)])
-def test_no_guess_decides_which_key_was_filled_first(level: int, commands: int) -> None:
+def test_no_guess_decides_which_key_was_filled_first() -> None:
     node = Node()
-    node.keyspace.machine.use_level(level)
     node.wait("BLPOP a b 0")
-    pipeline(node, *[IDLE] * commands)
+    pipeline(node, IDLE, IDLE)
     assert node.tries == 1
 
 

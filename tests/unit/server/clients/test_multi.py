@@ -18,23 +18,10 @@ LOWERS_LIMITS = pytest.mark.interpreted("this test lowers limits, which mypyc co
 
 @LOWERS_LIMITS
 def test_a_transaction_with_too_many_arguments_is_refused() -> None:
-    transaction = Transaction(0, allows_long=False)
+    transaction = Transaction(0)
     definition = lookup(b"DEL")
     assert definition is not None
-    with patch.object(module, "ARGUMENTS_MAX", 10):
-        assert transaction.add(definition, [b"DEL", b"a", b"b", b"c"]) is QUEUED
-        assert transaction.add(definition, [b"DEL", b"a", b"b", b"c"]) is QUEUED
-        refusal = transaction.add(definition, [b"DEL", b"a", b"b"])
-    assert isinstance(refusal, ReplyError)
-    assert "at most 100000 commands, 10 words" in refusal.text
-
-
-@LOWERS_LIMITS
-def test_a_transaction_may_be_larger_when_all_nodes_know_long_commands() -> None:
-    transaction = Transaction(0, allows_long=True)
-    definition = lookup(b"DEL")
-    assert definition is not None
-    with patch.object(module, "ARGUMENTS_MAX", 2), patch.object(module, "LONG_ARGUMENTS_MAX", 10):
+    with patch.object(module, "LONG_ARGUMENTS_MAX", 10):
         replies = [transaction.add(definition, [b"DEL", b"a", b"b", b"c"]) for _ in range(3)]
     assert replies[:2] == [QUEUED, QUEUED]
     assert "at most 10 words" in str(replies[2])

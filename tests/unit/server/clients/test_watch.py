@@ -26,24 +26,24 @@ class Watcher:
 
     def __init__(self, keyspace: Keyspace, *keys: bytes) -> None:
         self._keyspace = keyspace
-        self._watch = Watch()
+        self.watch = Watch()
         effects = EffectQueue(want=lambda _kinds: None, call_soon=lambda _callback: None)
         self._absent = AbsentKeys(effects, keyspace.machine.ready_keys(keyspace.now_ms).holders_of)
         newest = max([effect.revision for effect in keyspace.effects], default=0)
         for key in keys:
-            revision = self._watch.revisions[0, key] = keyspace.run([b"RAFT.REVISION", key])
+            revision = self.watch.revisions[0, key] = keyspace.run([b"RAFT.REVISION", key])
             if not revision:
-                self._watch.absent_since[0, key] = newest + 1, 0
-                self._absent.add(self._watch, 0, key, newest)
+                self.watch.absent_since[0, key] = newest + 1, 0
+                self._absent.add(self.watch, 0, key, newest)
 
     def aborts(self) -> bool:
         """Tell whether EXEC gives nil. That must not depend on whether the transaction writes."""
         self._absent.on_effects(self._keyspace.effects)
-        self._absent.remove(self._watch)
-        command = encode_transaction([], [], self._watch.watched())
+        self._absent.remove(self.watch)
+        command = encode_transaction([], [], self.watch.watched())
         now_ms = self._keyspace.now_ms
         assert self._keyspace.machine.read([(0, command)], now_ms, now_ms) == [self._keyspace.apply(command)]
-        return self._watch.changed or self._watch.is_unknown or self._keyspace.apply(command) is NULL_ARRAY
+        return self.watch.changed or self._keyspace.apply(command) is NULL_ARRAY
 
 
 def new_keyspace(level: int = 3) -> Keyspace:
@@ -284,13 +284,14 @@ def test_only_a_key_that_expires_after_watch_aborts(lines: list[str]) -> None:
     assert not after.aborts()
 
 
-@pytest.mark.parametrize(("swaps", "aborts"), [(1, False), (STEPS_MAX // 100, True)])
-def test_the_work_for_following_keys_through_swapdb_is_limited(swaps: int, aborts: bool) -> None:
+@pytest.mark.parametrize(("swaps", "has_gap"), [(1, False), (STEPS_MAX // 100, True)])
+def test_the_work_for_following_keys_through_swapdb_is_limited(swaps: int, has_gap: bool) -> None:
     keyspace, keys = new_keyspace(), [b"%d" % number for number in range(100)]
     keyspace.apply_all([[b"SET", key, b"v"] for key in keys], 1)
     watcher = Watcher(keyspace, *keys)
     transaction(keyspace, [(0, "SWAPDB 1 2")] * swaps)
-    assert watcher.aborts() == aborts
+    assert not watcher.aborts()
+    assert watcher.watch.has_gap == has_gap, "then the log decides"
 
 
 @pytest.mark.parametrize("key", [b"k", b"other"])
@@ -302,7 +303,6 @@ def test_the_log_decides_after_effects_were_missed(key: bytes) -> None:
         effects,
         holders_of=lambda _key: set(),
         newest_revision=lambda: keyspace.machine.revisions.last,
-        log_checks_absence=lambda: True,
         time_ms=lambda: keyspace.now_ms,
     )
     client = SimpleNamespace(database=0, watch=Watch())
@@ -312,6 +312,6 @@ def test_the_log_decides_after_effects_were_missed(key: bytes) -> None:
     watches.settle(client)
     while soon:
         soon.pop(0)()
-    assert not (client.watch.changed or client.watch.is_unknown)
+    assert not (client.watch.changed or client.watch.is_lost)
     reply = keyspace.apply(encode_transaction([], [], client.watch.watched()))
     assert reply == (NULL_ARRAY if key == b"k" else [])

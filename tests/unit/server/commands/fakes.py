@@ -447,15 +447,11 @@ class FakeServer(Upstream):
             announce=ignore,
         )
         self.tracking = TrackingTable(make_effects(), table, ignore, subscribes=bool)
-        self.watches = WatchedKeys(
-            self.effects, holders_of=lambda _key: set(), newest_revision=lambda: 1, log_checks_absence=bool
-        )
+        self.watches = WatchedKeys(self.effects, holders_of=lambda _key: set(), newest_revision=lambda: 1)
         self.admin.backups = BackupSource(None)
         self.admin.cluster = FakeCluster()
         self.remote.sentinel_ports = SentinelPorts("", ignore)
-        self.remote.fanout = FanOut(
-            timers, send=ignore, answer=partial(run_for_peer, self), understood=lambda: True
-        )
+        self.remote.fanout = FanOut(timers, send=ignore, answer=partial(run_for_peer, self))
         self.remote.replica_waits = ReplicaWaits(
             timers, send=ignore, applied_index=lambda: 1, guaranteed=lambda: 1
         )

@@ -8,7 +8,6 @@ from typing import Final
 import pytest
 
 from respraft.commands.internal import REPLICATED
-from respraft.compat import at_level
 from respraft.keyspace.settings import DEFAULTS, EVENT_LEASE, LONG_TIMEOUT
 from respraft.raft.message import NOBODY
 from respraft.resp.errors import busy
@@ -150,7 +149,6 @@ OF_REDIS = [name for name in REPLICATED if name not in (SETTING, LONG_TIMEOUT, "
 @pytest.mark.requires_tool(REFERENCE)
 def test_replies_are_those_of_redis() -> None:
     server = FakeServer()
-    server.keyspace.machine.use_level(3)
     with reference(REFERENCE) as redis:
         redis.run([b"CONFIG", b"SET", b"timeout", b"60"])
         lines = [f"CONFIG SET {name} {value}" for name in OF_REDIS for value in VALUES]
@@ -208,14 +206,9 @@ def test_a_change_that_the_cluster_refuses_changes_no_setting_of_the_node() -> N
     assert server.wire(b"CONFIG GET timeout") == encode({b"timeout": b"60"}, 2)
 
 
-def test_the_timeout_of_long_commands_enters_the_log_only_from_level_3() -> None:
+def test_the_timeout_of_long_commands_is_a_replicated_setting() -> None:
     line = b"CONFIG SET long-command-timeout 500"
-    earlier = FakeServer()
-    earlier.compat = at_level(2)
-    assert "needs feature level 3" in str(earlier.run(line))
-    assert "confirm the upgrade" in str(earlier.run(line))
     server = FakeServer()
-    server.keyspace.machine.use_level(3)
     assert server.wire(b"CONFIG GET long-*") == encode({b"long-command-timeout": b"30000"}, 2)
     assert server.wire(line) == b"+OK\r\n"
     assert server.wire(b"CONFIG GET long-*") == encode({b"long-command-timeout": b"500"}, 2)

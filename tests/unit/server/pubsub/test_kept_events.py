@@ -37,10 +37,9 @@ class Client:
 
 
 class Node:
-    def __init__(self, configured="KEA", level=7):
-        self.keyspace, self.configured, self.level = Keyspace(), configured, level
+    def __init__(self, configured="KEA"):
+        self.keyspace, self.configured = Keyspace(), configured
         self.machine = self.keyspace.machine
-        self.machine.use_level(level)
         self.keyspace.pass_entry()
         self.start()
 
@@ -61,7 +60,6 @@ class Node:
         machine.keep_events(self.events.kept_kinds)
         self.lease = EventLease(
             stored=lambda: machine.settings()[EVENT_LEASE],
-            is_supported=lambda: self.level >= 7,
             submit=lambda bundle: self.proposed.append(b" ".join(bundle.writes[0]).decode()),
             when_delivered=self.queue.when_delivered,
         )
@@ -254,9 +252,8 @@ def test_a_subscriber_learns_of_a_refusal(replies, refusal):
     assert acquired.reply is False
 
 
-def test_there_is_no_lease_below_level_7():
-    node = Node(level=6)
-    node.lease.tick(has_subscribers=True)
-    assert (node.lease.acquire(is_keeping=False), node.proposed) == (None, [])
+def test_an_entry_below_level_7_begins_no_lease():
+    node = Node()
+    node.machine.use_level(6)
     run([node], KEEP)
     assert not node.events.is_keeping

@@ -56,7 +56,6 @@ class Node:
     "command",
     [
         SILENT,
-        [b"EVAL", b"return redis.call(unpack(ARGV))", b"0", b"GET", b"news"],
         [b"PUBLISH", b"news", b"eval"],
         [b"RAFT.ONCE", b"id", b"1", b"EVAL"],
         encode_transaction([SILENT], [0]),
@@ -64,10 +63,6 @@ class Node:
 )
 def test_a_batch_without_a_publishing_script_gets_no_counts(command):
     assert Node().counts_for([command]) == b""
-
-
-def test_no_batch_gets_counts_while_an_older_release_may_read_it():
-    assert Node(level=5).counts_for([PUBLISHER]) == b""
 
 
 def test_counts_follow_the_subscriptions():
@@ -201,16 +196,8 @@ def test_a_read_only_script_never_gets_the_counts_of_an_earlier_entry():
     assert isinstance(reply, ReplyError) and "read-only script" in reply.text
 
 
-def test_below_level_8_numsub_is_refused_and_older_releases_read_the_counts():
-    class OlderCounts(msgspec.Struct, array_like=True):
-        channels: dict[bytes, int]
-        patterns: dict[bytes, int]
-        shard_channels: dict[bytes, int]
-
-    node = Node(7).hear_others(FEW_NAMES_MAX)
-    assert "not allowed from script" in node.run(*NUMSUB, b"news").text
-    counts = node.counts_for([[*NUMSUB, b"news"]])
-    assert msgspec.msgpack.decode(counts, type=OlderCounts).channels == {b"news": 2}
+def test_an_entry_below_level_8_refuses_numsub():
+    assert "not allowed from script" in Node(7).run(*NUMSUB, b"news").text
 
 
 LISTS = {

@@ -29,7 +29,6 @@ class Node(FakeServer):
                 None if nodes[to].hangs else nodes[to].remote.fanout.on_bus_message(number, data)
             ),
             answer=lambda args, after: run_for_peer(self, args, after),
-            understood=lambda: True,
         )
         nodes[number] = self
 

@@ -22,19 +22,12 @@ EVAL, FCALL, SORT = [b"EVAL", b"", b"0"], [b"FCALL", b"f", b"0"], [b"SORT", b"k"
 
 
 class Node(LongCommands):
-    exist = True
-
     def __init__(self, timers: FakeTimers, send: Callable[[int, bytes], None]) -> None:
         self.at_gate: Args | None = None
         self.proposed: list[Args] = []
         self.reads: list[Args] = []
         self.killers: list[NodeClient] = []
-        self.fanout = FanOut(
-            timers,
-            send=send,
-            answer=lambda args, _: (self.kills.run_for_peer(args), 0),
-            understood=lambda: True,
-        )
+        self.fanout = FanOut(timers, send=send, answer=lambda args, _: (self.kills.run_for_peer(args), 0))
         self.kills = Kills(timers, self.fanout, self)
 
     def write(self) -> Args | None:
