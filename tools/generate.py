@@ -21,7 +21,6 @@ import json
 import re
 import shutil
 from collections.abc import Callable
-from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -43,7 +42,6 @@ from tools.monitoring import (
     proxy_metric_table,
     with_thresholds,
 )
-from tools.moved_pages import CITED, moved_page
 from tools.published import published_commands
 from tools.source import PROJECT
 
@@ -59,7 +57,6 @@ WHOLE: Final[dict[Path, Callable[[], str]]] = {
     MAN_PAGE_PATH: man_page,
     PROJECT / "conf/respraft@.service": unit_template,
     **FROM_CHART,
-    **{PROJECT / f"docs/{name}.md": partial(moved_page, name) for name in CITED},
 }
 PAGES: Final = sorted(set(PROJECT.glob("docs/*.md")) - WHOLE.keys())
 PATHS: Final = (*WHOLE, ALERTS_PATH, *PAGES)
