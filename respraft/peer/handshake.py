@@ -195,6 +195,9 @@ _CODEC: Final[Codec[Hello | Challenge | Proof | Welcome | Refused]] = Codec(
     Hello | Challenge | Proof | Welcome | Refused
 )
 _INTRODUCTION: Final[Codec[Introduction]] = Codec(Introduction)
+_FIELDS: Final[Codec[list[msgspec.Raw]]] = Codec(list[msgspec.Raw])
+
+_FIELDS_AT_LEVEL_8: Final = 15
 
 _FIRST_INTRODUCTION_FIELDS: Final = 9
 """An Introduction of the first release has this many fields. All later releases send more."""
@@ -415,6 +418,8 @@ class Dialing(Handshake):
 
     def _on_welcome(self, welcome: Welcome) -> bytes:
         peer = _INTRODUCTION.decode(welcome.introduction)
+        if self.purpose == FOR_GROUP:
+            peer = _with_level_of_group(peer, welcome.introduction)
         _check_address(peer)
         self._waive_secret_without(welcome.digest)
         expected = self._digest(_ACCEPTOR, self._hello, self._challenge, bytes(welcome.introduction))
@@ -499,6 +504,8 @@ class Accepting(Handshake):
 
     def _on_proof(self, proof: Proof, hello: Hello) -> bytes:
         peer = hello.introduction
+        if self.purpose == FOR_GROUP:
+            peer = _with_level_of_group(peer, _FIELDS.decode(self._hello)[1])
         self.own = self._introduce()
         given = proof.digest or (proof.offer if self._secrets else b"")
         self._waive_secret_without(given)
@@ -554,6 +561,12 @@ def _fields(form: msgspec.msgpack.Decoder[Any], body: bytes) -> Any:
         return form.decode(body)
     except msgspec.MsgspecError, ValueError, RecursionError:
         return None
+
+
+def _with_level_of_group(peer: Introduction, encoded: msgspec.Raw) -> Introduction:
+    """Up to 0.8.0, each group says level 1. Only the number of fields tells that release from older ones."""
+    is_level_8 = peer.level == 1 and len(_FIELDS.decode(encoded)) == _FIELDS_AT_LEVEL_8
+    return msgspec.structs.replace(peer, level=8) if is_level_8 else peer
 
 
 def _check_address(introduction: Introduction) -> None:

@@ -67,10 +67,7 @@ class KeyspaceService(Service):
         return bool(config.client.requirepass) or config.redis.users is not None or not accounts.is_open
 
     def _upgrades_alone(self) -> bool:
-        """Tell whether this node is about to raise the feature level, as after the restore of an old backup.
-
-        Until then its revisions may be below those of the lost cluster.
-        """
+        """Tell whether this node is about to raise the feature level, as after an upgrade or a restore."""
         replica = self._server.replica
         configuration = replica.status().applied_configuration
         is_alone = configuration is not None and len(configuration.members) == 1

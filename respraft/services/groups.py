@@ -22,6 +22,7 @@ from respraft.bootstrap.members import reply_of
 from respraft.commands.moves import NO_MOVE
 from respraft.commands.registry import KEYSPACE
 from respraft.commands.shards import Versions
+from respraft.compat import LIVE_LEVEL_MIN, TOO_OLD
 from respraft.config import MIB
 from respraft.config.schema import GROUPS_MAX
 from respraft.engine.catalog.definition import INTERNAL, Args, Definition, Kind
@@ -532,6 +533,8 @@ class Groups(Service, EffectReceiver):
                     route.failed = {address: None for address in route.failed if address in peers}
                     route.address = next(iter([*[p for p in peers if p not in route.failed], *route.failed]))
                     route.link = await self._node.network.dial_group(route.address)
+                if _is_too_old(route.link):
+                    raise ReplyError(NO_ANSWER, f"{route.address} runs {TOO_OLD}")
                 route.link.write(data)
                 body = await route.link.next(REPLY_S + len(data) / BYTES_A_SECOND)
                 response = msgpack.decode(body, type=_Response)
@@ -552,6 +555,9 @@ class Groups(Service, EffectReceiver):
             while True:
                 request = msgpack.decode(await link.next(UNUSED_S), type=_Request)
                 try:
+                    if _is_too_old(link):
+                        self._notice(request)
+                        raise ReplyError(NO_ANSWER, f"the group that asks runs {TOO_OLD}")
                     reply = await self._answer(request)
                     link.write(msgpack.encode(_Response(reply if isinstance(reply, bytes | int) else None)))
                 except ReplyError as error:
@@ -577,15 +583,22 @@ class Groups(Service, EffectReceiver):
         self._check_receiver(request)  # This node may have been behind.
         return known
 
-    def _check_receiver(self, request: _Request) -> None:
-        slots = self._slots()
+    def _notice(self, request: _Request) -> None:
+        """Even a request that is refused shows that this node is in a group, and that its sender runs."""
         if request.command and not request.sender_is_removed:
             self.claim()
-        if slots is None or (slots.map.name, slots.group) != (request.name, request.group):
+        if self._is_addressed(request) and self.is_replaced() and 0 < request.sender <= GROUPS_MAX:
+            self._refused_s[request.sender] = self.now_s()
+
+    def _is_addressed(self, request: _Request) -> bool:
+        slots = self._slots()
+        return slots is not None and (slots.map.name, slots.group) == (request.name, request.group)
+
+    def _check_receiver(self, request: _Request) -> None:
+        self._notice(request)
+        if not self._is_addressed(request):
             raise ReplyError(NO_ANSWER, f"the node at its address is not in group {request.group}")
         if self.is_replaced():
-            if 0 < request.sender <= GROUPS_MAX:
-                self._refused_s[request.sender] = self.now_s()
             standing = self.standing()
             # A node that has not caught up may have missed the repair.
             is_certain = standing.awaits_repair and self.ownership.is_confirmed
@@ -615,6 +628,10 @@ def groups_of(
         store_claim=partial(_store_claim, config.data_dir),
         branch=branch,
     )
+
+
+def _is_too_old(link: GroupLink) -> bool:
+    return link.peer is not None and link.peer.level < LIVE_LEVEL_MIN
 
 
 def _is_for_groups(definition: Definition | ReplyError) -> bool:
