@@ -7,7 +7,8 @@ fails, the wheel contains the sources. `respraft --version` shows whether the mo
 An editable install, which `make` uses for development and tests, always runs the sources.
 
 The environment variable RESPRAFT_COMPILE changes this: with 0 nothing is compiled, and with 1 the
-installation fails if compiling fails. `release` is like 1, but takes longer and makes faster code.
+installation fails if compiling fails. `release` is like 1, but takes longer and makes faster code. `draft`,
+which CI uses, is the opposite.
 """
 
 import contextlib
@@ -69,7 +70,7 @@ def build_wheel(
         if name is not None:
             return name
         obstacle = f"the compiler ended with {status}"
-    if os.environ.get("RESPRAFT_COMPILE") in ("1", "release"):
+    if os.environ.get("RESPRAFT_COMPILE") in ("1", "release", "draft"):
         raise SystemExit(f"respraft cannot be compiled: {obstacle}")
     _say(f"respraft is installed without compiled modules: {obstacle}")
     name, status = _build(Path(wheel_directory), is_compiled=False)

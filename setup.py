@@ -44,6 +44,10 @@ FLAGS: Final = ("-Wno-misleading-indentation", "-fvisibility=hidden", "-fno-plt"
 RELEASE_FLAGS: Final = ("-O2", "-flto=auto")
 """For RESPRAFT_COMPILE=release. docs/performance.md has their gain, and their cost."""
 
+DRAFT_FLAGS: Final = ("-Og",)
+"""For RESPRAFT_COMPILE=draft. The C code is the same, and GCC needs a third less time. -O0 would be faster
+still, but does not report "may be used uninitialized"."""
+
 MODULES: Final = (
     "respraft/byte_strings.py",
     "respraft/checksum.py",
@@ -232,7 +236,10 @@ MODULES: Final = (
     "respraft/server/connections/connection.py",
     "respraft/server/connections/continuity.py",
     "respraft/server/connections/ending.py",
+    "respraft/server/connections/framed.py",
+    "respraft/server/connections/heartbeat.py",
     "respraft/server/connections/link.py",
+    "respraft/server/connections/parking.py",
     "respraft/server/connections/pending.py",
     "respraft/server/connections/pipeline.py",
     "respraft/server/connections/proxied.py",
@@ -281,6 +288,8 @@ def extensions() -> list[Any]:
     library.extra_compile_args = [*library.extra_compile_args, *FLAGS]
     if os.environ.get("RESPRAFT_COMPILE") == "release":
         library.extra_compile_args = library.extra_link_args = [*library.extra_compile_args, *RELEASE_FLAGS]
+    elif os.environ.get("RESPRAFT_COMPILE") == "draft":
+        library.extra_compile_args = [*library.extra_compile_args, *DRAFT_FLAGS]
     return extensions
 
 
