@@ -21,44 +21,7 @@ from respraft import version
 from respraft.status.memory import collect_rarely
 from respraft.storage import state_options
 from tests.integration import forked
-
-PROCESS: Final = ("tests/integration/", "tests/compat/")
-"""Tests that start real servers. They get the marker `process`, and also `slow` unless they have `quick`."""
-
-COMPILED: Final = (
-    "tests/project/test_build.py",
-    "tests/project/test_replay.py",
-    "tests/unit/commands/",
-    "tests/unit/engine/",
-    "tests/unit/keyspace/test_machine_integers.py",
-    "tests/unit/lua/",
-    "tests/unit/migration/",
-    "tests/unit/rdb/",
-    "tests/unit/resp/test_requests.py",
-    "tests/unit/server/clients/test_login_check.py::test_a_refused_request_is_freed",
-    "tests/integration/proxy/test_departures.py",
-    "tests/integration/proxy/test_resuming.py",
-    "tests/integration/proxy/test_tracking.py",
-    "tests/integration/swapping/",
-    "tests/integration/test_consistency.py",
-    "tests/integration/test_consistency_check.py",
-    "tests/integration/test_failover.py",
-    "tests/integration/test_library.py::test_any_node_serves_writes_and_reads",
-    "tests/integration/test_poison.py",
-)
-"""Tests that CI runs on compiled modules. They get the marker `compiled` unless they have `interpreted`."""
-
-WITH_WATCHDOG: Final = (
-    "tests/integration/test_bad_entries.py",
-    "tests/integration/test_blocked_output.py",
-    "tests/integration/test_during_long_commands.py",
-    "tests/integration/test_failover.py",
-    "tests/integration/test_lifecycle.py",
-    "tests/integration/test_poison.py",
-    "tests/integration/test_stall.py",
-    "tests/integration/test_workers.py",
-)
-"""Tests in which forked nodes start their watchdog. Nodes in new interpreters always do."""
+from tests.stages import COMPILED, PROCESS, WITH_WATCHDOG, left_to_release
 
 NEW_SEEDS: Final = "new-seeds"
 """The profile of `make differential`: --hypothesis-seed decides the examples."""
@@ -86,10 +49,18 @@ def pytest_configure() -> None:
     collect_rarely()
 
 
+def pytest_collection() -> None:
+    """Nearly all that is imported and collected lives on, so the garbage collector would find nothing."""
+    gc.disable()
+
+
 @pytest.hookimpl(tryfirst=True)  # Before -m looks at the markers.
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Add the markers that follow from a test's path, and apply --quick."""
+    """Add the markers that follow from `tests/stages.py`, and apply --quick."""
+    left = left_to_release(item.nodeid for item in items if not item.get_closest_marker("quick"))
     for item in items:
+        if item.nodeid in left:
+            item.add_marker("release")
         if item.nodeid.startswith(PROCESS):
             item.add_marker("process")
             if not item.get_closest_marker("quick"):
@@ -109,6 +80,7 @@ def pytest_collection_finish() -> None:
     """Spare the garbage collector the modules and the collected tests, which live until the end."""
     gc.collect()
     gc.freeze()
+    gc.enable()
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:

@@ -2,7 +2,7 @@
 
 The imports and the compilation of the Lua sandbox are most of a start, and the tests make thousands. From
 `main` to its exit, a fork is like any other process, with two exceptions. It has the hash seed of its
-template, so there are several templates. And it starts a watchdog only in the tests that `tests/plugin.py`
+template, so there are several templates. And it starts a watchdog only in the tests that `tests/stages.py`
 names, because the watchdog's new interpreter is a third of a node's start.
 
 A new interpreter starts outside of pytest, in tests that are marked `fresh`, and with environment variables
