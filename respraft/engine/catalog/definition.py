@@ -107,6 +107,9 @@ WRAPPER_ARGUMENTS: Final = 3
 BY_PREFIX: Final = 1 << 25
 """It names no keys, but uses those of a search index. So its function needs the user, also in a read."""
 
+REFUSES_WHOLE: Final = 1 << 26
+"""Only for scripts: it may return an error with `refuses_whole`. That undoes a script which passes it on."""
+
 FLAG_NAMES: Final = {
     WRITE: "write",
     READONLY: "readonly",

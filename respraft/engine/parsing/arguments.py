@@ -2,7 +2,7 @@
 
 from respraft.engine.parsing.numbers import INT64_MAX, parse_int32, parse_int64, parse_int64_within
 from respraft.keyspace.rows.record import DATABASES
-from respraft.resp.errors import ReplyError, database_out_of_range, syntax_error
+from respraft.resp.errors import ReplyError, database_out_of_range, syntax_error, wrong_arity
 
 
 def slice_of(start: int, stop: int, length: int) -> tuple[int, int]:
@@ -76,3 +76,10 @@ def parse_limit(options: list[bytes]) -> int:
             raise syntax_error()
         limit = parse_from(options[at + 1], 0, "LIMIT can't be negative")
     return limit
+
+
+def channel_pattern(args: list[bytes]) -> bytes | None:
+    """Return the pattern of PUBSUB CHANNELS or SHARDCHANNELS, if the call has one."""
+    if len(args) > 3:
+        raise wrong_arity(b"|".join(args[:2]).decode().lower())
+    return args[2] if len(args) == 3 else None

@@ -22,14 +22,13 @@ _NAME_BYTES_MAX: Final = 64
 Lookup: TypeAlias = Callable[[bytes], Definition | None]
 
 
-def is_command_info(args: Args, compat: Compat) -> bool:
-    """Tell whether a call names commands to describe."""
-    has_names = compat.scripts_call_command_info and len(args) > 2
-    return has_names and args[0].upper() == b"COMMAND" and args[1].upper() == b"INFO"
+def subcommand(args: Args, lookup: Lookup) -> Definition | None:
+    """Return COMMAND INFO, if a call of COMMAND names commands to describe.
 
-
-def command_info_of(lookup: Lookup) -> Definition:
-    """Return the command. `lookup` has the commands that Redis does not publish, such as JSON.GET."""
+    `lookup` has the commands that Redis does not publish, such as JSON.GET.
+    """
+    if len(args) < 3 or args[1].upper() != b"INFO":
+        return None
     function = partial(_command_info, lookup)
     return Definition(name=b"COMMAND|INFO", arity=-3, kind=Kind.LOCAL, function=function, work=2, work_each=1)
 

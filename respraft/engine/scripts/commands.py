@@ -7,10 +7,10 @@ from typing import Final
 
 from respraft.compat import Compat
 from respraft.engine.blocking import parse_timeout_ms, parse_waitaof
-from respraft.engine.catalog.definition import DRAWS, UNMETERED, Args, Definition, Kind
+from respraft.engine.catalog.definition import DRAWS, REFUSES_WHOLE, UNMETERED, Args, Definition, Kind
 from respraft.engine.context import Context
 from respraft.engine.parsing.numbers import parse_int64
-from respraft.engine.scripts import pubsub
+from respraft.engine.scripts import command_info, pubsub
 from respraft.engine.slot_check import selected_database
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, Reply, Verbatim
@@ -78,7 +78,9 @@ _AT_ALL_LEVELS: Final = {
     b"TIME": TIME,
 }
 
-INFO: Final = Definition(name=b"INFO", arity=-1, kind=Kind.LOCAL, function=_info, work=1, work_each=1)
+_INFO: Final = Definition(
+    name=b"INFO", arity=-1, kind=Kind.LOCAL, flags=REFUSES_WHOLE, function=_info, work=1, work_each=1
+)
 
 _OF_REDIS_7_4: Final = {
     b"WAIT": Definition(name=b"WAIT", arity=3, kind=Kind.LOCAL, flags=UNMETERED, function=_wait),
@@ -86,13 +88,15 @@ _OF_REDIS_7_4: Final = {
 }
 
 
-def own_command(args: Args, compat: Compat) -> Definition | None:
-    """Return a command of this module, if the feature level has it."""
+def own_command(args: Args, compat: Compat, lookup: command_info.Lookup) -> Definition | None:
+    """Return such a command, if the feature level has it. `lookup` has the commands of the keyspace."""
     name = args[0].upper()
     if name in _AT_ALL_LEVELS:
         return _AT_ALL_LEVELS[name]
     if name == b"INFO":
-        return INFO if compat.scripts_call_info else None
+        return _INFO if compat.scripts_call_info else None
     if name == b"PUBSUB":
         return pubsub.subcommand(args) if compat.scripts_call_pubsub else None
+    if name == b"COMMAND":
+        return command_info.subcommand(args, lookup) if compat.scripts_call_command_info else None
     return _OF_REDIS_7_4.get(name) if compat.redis_7_4 else None

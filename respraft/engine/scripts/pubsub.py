@@ -6,11 +6,12 @@ A refusal is returned, not raised, so that a script can catch it.
 from collections.abc import Callable
 from typing import Final
 
-from respraft.engine.catalog.definition import DRAWS, Args, Definition, Kind
+from respraft.engine.catalog.definition import DRAWS, REFUSES_WHOLE, Args, Definition, Kind
 from respraft.engine.context import Context
+from respraft.engine.parsing.arguments import channel_pattern
 from respraft.engine.parsing.glob import compile_filter
 from respraft.engine.scripts.subscriber_counts import Counts
-from respraft.resp.errors import ReplyError, wrong_arity
+from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Reply
 
 
@@ -47,10 +48,9 @@ def _of_all(reply: Callable[[Context, Counts, Args], Reply]) -> Callable[[Contex
 
 
 def _matching(ctx: Context, names: dict[bytes, int], args: Args) -> Reply:
-    if len(args) > 3:
-        raise wrong_arity(b"|".join(args[:2]).decode().lower())
+    pattern = channel_pattern(args)
     ctx.budget.spend(len(names))
-    return list(compile_filter(args[2] if len(args) == 3 else b"*", ctx.budget.spend)(list(names)))
+    return list(compile_filter(b"*" if pattern is None else pattern, ctx.budget.spend)(list(names)))
 
 
 def _channels(ctx: Context, counts: Counts, args: Args) -> Reply:
@@ -74,7 +74,7 @@ _SUBCOMMANDS: Final = {
         name=b"PUBSUB|" + name,
         arity=arity,
         kind=Kind.LOCAL,
-        flags=DRAWS,
+        flags=DRAWS | REFUSES_WHOLE,
         function=function,
         work=1,
         work_each=1,

@@ -24,6 +24,7 @@ from respraft.engine.catalog.definition import (
     NO_AUTH,
     NO_SCRIPT,
     READONLY,
+    REFUSES_WHOLE,
     UNMETERED,
     WRITE,
     Args,
@@ -41,8 +42,7 @@ from respraft.engine.disk_full import NO_ROOM, no_room
 from respraft.engine.effects import DENIALS, KEY_READS
 from respraft.engine.parsing.numbers import parse_int64
 from respraft.engine.resolver import CommandResolver
-from respraft.engine.scripts.command_info import command_info_of, is_command_info
-from respraft.engine.scripts.commands import INFO, TIME, own_command
+from respraft.engine.scripts.commands import TIME, own_command
 from respraft.engine.scripts.observations import Observations
 from respraft.engine.slot_check import CROSSSLOT
 from respraft.keyspace.rows.ordered_map import FORGOTTEN
@@ -77,8 +77,7 @@ WORKER_LOG_LINES_MAX: Final = 1000
 """Lines that the scripts of a long command may write to the log. Further ones are dropped."""
 
 _WRITE: Final = Kind.WRITE  # A constant is found sooner than a member in its enum.
-_INFO: Final = INFO  # Compiled code looks up a name of an interpreted module each time.
-_TIME: Final = TIME
+_TIME: Final = TIME  # Compiled code looks up a name of an interpreted module each time.
 _crc32: Final = crc32
 _SHA_DIGITS: Final = 40
 _SEED_BITS: Final = 48
@@ -177,7 +176,6 @@ class Scripting(ScriptHost):
         """Of the writes that the scripts of the present log entry have called, for the fingerprint."""
         self._ctx: Final = ctx
         self._resolver: Final = resolver
-        self._command_info: Final = command_info_of(resolver.lookup)
         self._executor: Final = executor
         self._meter: Final = meter
         self._interpreter: Interpreter | None = None
@@ -561,9 +559,7 @@ class Scripting(ScriptHost):
             self.interpreter.take_work(len(name) // NAME_BYTES_PER_UNIT)
         if ctx.keyspace.settings.is_disabled(name):
             return _unknown()
-        definition = self._resolver.find(args) or own_command(args, ctx.compat)
-        if definition is None and is_command_info(args, ctx.compat):
-            definition = self._command_info
+        definition = self._resolver.find(args) or own_command(args, ctx.compat, self._resolver.lookup)
         if definition is None:
             refusal = _refuse(args, ctx.compat)
             if refusal.refuses_whole:
@@ -585,11 +581,7 @@ class Scripting(ScriptHost):
             if ctx.compat.scripts_share_work and ctx.budget.is_exhausted:
                 self.interpreter.take_work(TOO_MANY_UNITS)  # So the script cannot go on, and changes nothing.
             raise
-        if (
-            isinstance(reply, ReplyError)
-            and reply.refuses_whole
-            and (definition is _INFO or name.upper() == b"PUBSUB")
-        ):
+        if isinstance(reply, ReplyError) and reply.refuses_whole and definition.flags & REFUSES_WHOLE:
             self._own_refusal = reply
         debt = ctx.budget.take_script_debt()
         if debt:

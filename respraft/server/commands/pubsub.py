@@ -16,6 +16,7 @@ from respraft.engine.catalog.definition import (
     command,
 )
 from respraft.engine.catalog.documentation import help_reply
+from respraft.engine.parsing.arguments import channel_pattern
 from respraft.engine.parsing.glob import compile_glob
 from respraft.resp.errors import ReplyError, wrong_arity
 from respraft.resp.replies import Encoded, Push, Reply, Several, encode_all
@@ -234,9 +235,8 @@ def _in_portions(
 
 
 def _matching(server: ServerView, client: ClientView, names: Names, args: Args) -> Reply | Deferred:
-    if len(args) > 3:
-        raise wrong_arity(b"|".join(args[:2]).decode().lower())
-    matches = compile_glob(args[2]) if len(args) == 3 else bool
+    pattern = channel_pattern(args)
+    matches = bool if pattern is None else compile_glob(pattern)
     found = server.subscriptions.names_of_all(names)
     if not server.subscriptions.has_many(names):
         return sorted(filter(matches, found))
