@@ -136,7 +136,8 @@ class BlockedClients:
         self._since_ms = 0  # Of the last new client. This node's estimate of the log's time may go back.
         self._keys_bytes = 0
         self._keys_max = keys_max
-        self._keys_bytes_max = keys_bytes_max
+        self.keys_bytes_max = keys_bytes_max
+        """Memory for the keys of all clients. A change concerns only new clients."""
         self._new: dict[BlockedClient, None] = {}  # They need a barrier.
         self._barriers_left = BARRIERS_AT_ONCE  # If it is lower, `_allow_barrier` is going to run.
 
@@ -186,7 +187,7 @@ class BlockedClients:
             raise ReplyError("ERR", f"too many keys: a client can wait for at most {self._keys_max}")
         if len(args) > 2 * blocked.key_count + OPTIONS_MAX:
             raise syntax_error()
-        if self._keys_bytes + blocked.memory_bytes > self._keys_bytes_max:
+        if self._keys_bytes + blocked.memory_bytes > self.keys_bytes_max:
             raise ReplyError("ERR", "clients of this node wait for too many keys. Connect to another node")
         self._keys_bytes += blocked.memory_bytes
         if not self._by_client:
