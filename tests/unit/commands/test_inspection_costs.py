@@ -9,7 +9,7 @@ from respraft.compat import FEATURE_LEVEL
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.replica.state_machine import CommittedBatch, TooLong
 from respraft.resp.errors import ReplyError
-from respraft.storage.state_memory import MemoryStateStore
+from tests.support.row_store import RowByRowStore
 from tests.unit.commands.keyspace import NOON_MS, Keyspace
 
 KEYS = ["string", "bitmap", "list", "hash", "set", "zset", "stream", "json"]
@@ -39,7 +39,7 @@ SENT = [
 """Not here: the JSON commands, and GETRANGE and PFCOUNT of a plain string. They read the whole value."""
 
 
-class Counting(MemoryStateStore):
+class Counting(RowByRowStore):
     """Counts the bytes that are read."""
 
     read = 0
@@ -48,15 +48,6 @@ class Counting(MemoryStateStore):
         value = super().get(key)
         self.read += len(key) + len(value or b"")
         return value
-
-    def get_many(self, keys):
-        return list(map(self.get, keys))
-
-    def iterate(self, low, high, *, reverse=False):
-        return ((key, self.get(key)) for key in super().keys(low, high, reverse=reverse))
-
-    def keys(self, low, high, *, reverse=False):
-        return (key for key, _ in self.iterate(low, high, reverse=reverse))
 
 
 def opened(store):

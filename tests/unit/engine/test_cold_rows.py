@@ -16,6 +16,7 @@ from respraft.storage.disk_waits import DiskWaits
 from respraft.storage.read_ahead import ReadAhead
 from respraft.storage.state_memory import MemoryStateStore
 from respraft.storage.state_thread import ThreadedStateStore
+from tests.support.row_store import RowByRowStore
 from tests.unit.storage.by_hand import ByHand
 
 
@@ -29,7 +30,7 @@ FAST, SLOW = 1, 100
 """The latency of a disk, as a multiple of the time for a cached row."""
 
 
-class Disk(MemoryStateStore):
+class Disk(RowByRowStore):
     """The first read of a row comes from the disk."""
 
     def __init__(self):
@@ -50,15 +51,6 @@ class Disk(MemoryStateStore):
         if (value := super().get(key)) is not None:
             self._touch(key)
         return value
-
-    def get_many(self, keys):
-        return list(map(self.get, keys))
-
-    def iterate(self, low, high, *, reverse=False):
-        return ((key, self.get(key)) for key in super().keys(low, high, reverse=reverse))
-
-    def keys(self, low, high, *, reverse=False):
-        return (key for key, _ in self.iterate(low, high, reverse=reverse))
 
 
 def opened(store):
