@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 
+from respraft.compat import LIVE_LEVEL_MIN
 from respraft.library.adapter import UserMachine, checksum_of
 from respraft.library.code import Announced, Logged, decode_announced, encode, next_code
 from respraft.library.declarations import UPGRADE, marked
@@ -103,9 +104,8 @@ class Agreement(Service):
         if not self._is_scheduled and (
             self._due is not None or has_other_members or not self._machine.code.number
         ):
-            self._is_scheduled = self._replica.compat.logs_code or self._replica.level_wait.active
-            if self._is_scheduled:
-                self._call_soon(self._look_at_known)
+            self._is_scheduled = True
+            self._call_soon(self._look_at_known)
 
     def is_settled(self, peers: int) -> bool:
         """Tell whether so many peers are connected, and no entry is due. Tests wait for that."""
@@ -132,13 +132,13 @@ class Agreement(Service):
             self._failure = logged.tried_by
             self._node.driver.wake()
             replica.snapshots.want_flush(compact_all=False)
-        is_open = replica.compat.logs_code or replica.level_wait.active
-        seen = logged, members, self._voters(), is_open and not replica.snapshots.state_is_wrong
+        seen = logged, members, self._voters(), not replica.snapshots.state_is_wrong
         if seen != self._seen:
             due = next_code(*seen[:3]) if seen[3] else None
             self._led_s = self._led_s if due == self._due else None
             self._seen, self._due = seen, due
-        if replica.leader == NOBODY or not replica.compat.logs_code:
+        leader = replica.leader if replica.compat.level >= LIVE_LEVEL_MIN else NOBODY  # It raises that first.
+        if leader == NOBODY:
             self._led_s = None
         elif self._led_s is None:
             self._led_s = self._clock_s()
@@ -147,7 +147,7 @@ class Agreement(Service):
         if awaits != replica.awaits_code:
             self._node.driver.wake()
             replica.awaits_code = awaits
-        if self._due is not None and replica.compat.logs_code and replica.leader == self._node.node_id:
+        if self._due is not None and leader == self._node.node_id:
             self._propose(self._due)
 
     def _propose(self, due: Logged) -> None:
@@ -195,10 +195,8 @@ class Agreement(Service):
                 return NOT_UPGRADED, f": node {node_id} has other code. Start all members with the new code"
         for node_id in [node_id for node_id, code in members.items() if code is None]:
             if node_id in self._connected:
-                return NOT_YET, f": node {node_id} runs an earlier release of respraft. Upgrade it"
+                return NOT_YET, f": node {node_id} has not announced its code yet"
             return NOT_YET, f": node {node_id} is not connected. Start it, or remove it with set_members"
-        if not self._replica.compat.logs_code:
-            return NOT_YET, ": that needs feature level 8. Start all members without feature_level_max"
         return NOT_YET, ""
 
 

@@ -116,8 +116,8 @@ def encode_state(machine: object) -> bytes:
             elif found is None:
                 raise TypeError(
                     f"attribute {name} contains more than None, bool, int, float, str, bytes, lists and "
-                    "dicts. The default snapshot() needs feature level 8 for that. Remove feature_level_max "
-                    "on all nodes, or override snapshot() and restore()"
+                    "dicts. The default snapshot() needs feature level 8 for that, which the cluster "
+                    "gets as soon as it has a leader"
                 )
         return msgspec.msgpack.encode(state)
 
