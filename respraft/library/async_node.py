@@ -26,7 +26,6 @@ from respraft.config import Config, ConfigError
 from respraft.config.memory import fitted, host_bytes
 from respraft.config.open_files import shares, with_room_for_clients
 from respraft.engine.catalog.table import CommandTable
-from respraft.library import waiting
 from respraft.library.adapter import Fresh, UserMachine, is_of_earlier_release
 from respraft.library.agreement import Agreement
 from respraft.library.attributes import defaults_with_equal_unions, share_what_is_no_state
@@ -36,24 +35,21 @@ from respraft.library.directory import has_commands_to_repeat, refuse_server, re
 from respraft.library.dispatch import NO_NAME, NOT_YET
 from respraft.library.divergence import MANUAL, StateCheck
 from respraft.library.errors import (
-    Busy,
     ChangeRefused,
     CommandError,
     Loading,
-    NodeFailed,
     NoLeader,
     NotLeader,
     NotMember,
     OutcomeUnknown,
-    ReadTimeout,
     SnapshotFailed,
     Stopped,
 )
 from respraft.library.inspection import Entry, Status, entry_of, status_of
 from respraft.library.machine import Context, Machine
-from respraft.library.methods import COMMAND_BYTES_MAX, DEFINITIONS, Method, Methods
+from respraft.library.methods import DEFINITIONS, Method, Methods, checked_size
 from respraft.library.variables import M, P, R
-from respraft.library.waiting import Changes, Interruption, Lead, Watch
+from respraft.library.waiting import Freshness, Lead, Waits, Watch
 from respraft.net.certificates import certificates_of
 from respraft.node.node import ConsensusNode
 from respraft.node.preflight import exposures, http_exposure
@@ -150,15 +146,13 @@ class AsyncNode(Generic[M]):
         self._log_store = log_store
         self._node: ConsensusNode[UserMachine] | None = None
         self._services: Services
-        self._changes: Changes
+        self._waits = Waits(self._serving, self._call)
         self._agreement: Agreement
         self._checks: tuple[StateCheck, FingerprintCheck]
         self._home: tuple[int, asyncio.AbstractEventLoop] | None = None  # Where it runs.
-        self._leads: dict[Lead, Interruption | None] = {}
         self._ports: ClientPorts | None = None
         self._stopped: asyncio.Event | None = None
         self._calls: set[Call] = set()
-        self._awaits_dials = True  # `testing.Cluster` has ports that nobody else knows.
         self._dialled_s = 0.0  # When former peers would have dialled it.
         self._ended = "the node has not been started"  # Why it is not running.
 
@@ -246,7 +240,7 @@ class AsyncNode(Generic[M]):
                 await self._stopped.wait()
             return
         self._ended, self._stopped = "the node has been stopped", asyncio.Event()
-        self._end_leads()
+        self._waits.end_leads()
         try:
             if node.failure is None:
                 await self._drain(node)
@@ -320,20 +314,8 @@ class AsyncNode(Generic[M]):
         Raises:
             NotMember, NodeFailed, Stopped: This node does not serve any more.
         """
-        lead, limit = await self._next_lead(), asyncio.timeout(None)
-        try:
-            async with limit:
-                interruption = self._leads[lead] = Interruption(lead, limit)
-                with contextlib.closing(interruption):
-                    yield lead
-        except TimeoutError as error:
-            if not limit.expired() or type(error) is not TimeoutError:
-                raise
-        except Stopped, NodeFailed:  # A call in the block may learn of it before the block is cancelled.
-            if lead.active:
-                raise
-        finally:
-            self._end_lead(lead)
+        async with self._waits.leading() as lead:
+            yield lead
 
     async def write(self, command: bytes, timeout: float | None = None) -> Any:
         """Execute a command once on every node. Return what `Machine.apply` returned on this node.
@@ -515,7 +497,6 @@ class AsyncNode(Generic[M]):
 
     def _own_services(self, node: ConsensusNode[UserMachine]) -> list[Service]:
         send, call_soon = self._services.bus.sender, asyncio.get_running_loop().call_soon
-        changes = self._changes = Changes(node)
         version_max = self._configuration.version_max
         agreement = self._agreement = Agreement(
             node, send=send(Agreement), version_max=version_max, call_soon=call_soon
@@ -528,10 +509,10 @@ class AsyncNode(Generic[M]):
 
         def changed() -> None:
             agreement.changed()
-            changes.notify()
+            self._waits.notify()
 
         node.machine.changed, node.machine.keep_alive = changed, node.driver.keep_alive
-        return [agreement, states, fingerprints, changes]
+        return [agreement, states, fingerprints, Freshness(node, self._waits.notify)]
 
     def _viewed(self) -> ConsensusNode[UserMachine]:
         if self._node is None:
@@ -560,7 +541,7 @@ class AsyncNode(Generic[M]):
 
     async def _is_sought(self, node: ConsensusNode[UserMachine], own: Member) -> bool:
         """Tell whether a cluster dials this node although its log is empty. Wait until one would have."""
-        if node.log_store.last_index() or own.peer.endswith(":0") or not self._awaits_dials:
+        if node.log_store.last_index() or own.peer.endswith(":0"):
             return False
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout_at(self._dialled_s):
@@ -590,7 +571,7 @@ class AsyncNode(Generic[M]):
                 ) from None
         # The caller may change a bytearray while the node waits for a leader.
         args = [NO_NAME, bytes(command)]
-        reply = await self._execute(args, len(args[1]), self._deadline(timeout), write=write, stale=stale)
+        reply = await self._execute(args, self._deadline(timeout), write=write, stale=stale)
         if isinstance(reply, ReplyError):
             raise CommandError(reply.text, reply.code)
         return reply
@@ -598,10 +579,9 @@ class AsyncNode(Generic[M]):
     async def _call(self, method: Method, command: list[bytes], timeout: float | None, *, stale: bool) -> Any:
         """Execute a typed method. Wait while this node loads, or the method is about to be logged."""
         until_s, pause_s, write = self._deadline(timeout), PAUSE_S, method.is_write
-        size = len(command[1]) + len(command[2]) + len(command[3])
         while True:
             try:
-                reply = await self._execute(command, size, until_s, write=write, stale=stale and not write)
+                reply = await self._execute(command, until_s, write=write, stale=stale and not write)
             except Loading:
                 if asyncio.get_running_loop().time() + 2 * pause_s > until_s:
                     raise
@@ -613,12 +593,8 @@ class AsyncNode(Generic[M]):
             await asyncio.sleep(pause_s)
             pause_s = min(2 * pause_s, PAUSE_S_MAX)
 
-    async def _execute(
-        self, args: list[bytes], size: int, until_s: float, *, write: bool, stale: bool
-    ) -> Any:
-        if size > COMMAND_BYTES_MAX:
-            raise ValueError(f"the command has {size} bytes, but at most {COMMAND_BYTES_MAX} are allowed")
-        loop = asyncio.get_running_loop()
+    async def _execute(self, args: list[bytes], until_s: float, *, write: bool, stale: bool) -> Any:
+        size, loop = checked_size(args), asyncio.get_running_loop()
         while True:
             call = Call(self._running(), loop.create_future(), size + COMMAND_OVERHEAD_BYTES)
             call.submit(args, write=write, stale=stale)
@@ -635,49 +611,7 @@ class AsyncNode(Generic[M]):
 
     async def _pass_barrier(self) -> None:
         """Wait until the state has all acknowledged writes. Raises what a read raises."""
-        await self._execute([b"PING"], 0, self._deadline(CATCH_UP_S), write=False, stale=False)
-
-    async def _next_result(
-        self, watch: Watch, timeout: float | None, *, stale: bool, lead: Lead | None = None
-    ) -> list[Any]:
-        """Wait for the next result of a watch, and return it in a list. That is empty if `lead` has ended."""
-        while lead is None or lead.active:
-            node = self._serving(watch.node)
-            if watch.node is None:
-                try:
-                    await self._call(watch.method, watch.command, timeout, stale=stale)
-                    watch.begin(node)
-                except NoLeader, ReadTimeout, Loading, Busy:
-                    if timeout is not None:
-                        raise
-                    await self._changes.after(self._changes.count)
-            elif watch.count == self._changes.count:
-                await self._changes.after(watch.count)
-            else:
-                watch.count = self._changes.count
-                if results := watch.look():
-                    return results
-        return []
-
-    async def _next_lead(self) -> Lead:
-        node = self._serving()
-        await asyncio.sleep(0)  # A loop around an empty block must not hold the event loop.
-        while not waiting.leads(self._serving(node)):
-            await self._changes.after(self._changes.count)
-        self._leads[lead := Lead(node)] = None
-        return lead
-
-    def _end_lead(self, lead: Lead) -> None:
-        waiting.end(lead)
-        self._leads.pop(lead, None)
-
-    def _end_leads(self) -> None:
-        for lead, interruption in list(self._leads.items()):
-            self._end_lead(lead)
-            if interruption is not None and interruption.task is asyncio.current_task():
-                interruption.close()  # The block itself stops the node.
-            elif interruption is not None:
-                interruption.look()
+        await self._execute([b"PING"], self._deadline(CATCH_UP_S), write=False, stale=False)
 
     async def _answer_of(self, call: Call) -> Any:
         self._calls.add(call)
@@ -689,8 +623,8 @@ class AsyncNode(Generic[M]):
     def _failed(self, error: BaseException) -> None:
         """End all calls, because the node has failed."""
         self._services.cancel_jobs()
-        self._end_leads()
-        self._changes.notify()
+        self._waits.end_leads()
+        self._waits.notify()
         for call in list(self._calls):
             call.fail(node_failed(error))
         if self._ports is not None:
@@ -756,7 +690,7 @@ class AsyncCalls(Generic[M]):
 
         async def results() -> AsyncGenerator[R]:
             while True:
-                yield (await self._node._next_result(watch, self._timeout, stale=self._stale))[0]
+                yield (await self._node._waits.next_result(watch, self._timeout, stale=self._stale))[0]
 
         return results()
 

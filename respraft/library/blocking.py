@@ -14,7 +14,7 @@ import sys
 import threading
 from collections.abc import Callable, Coroutine, Generator, Iterator, Sequence
 from types import TracebackType
-from typing import Any, Concatenate, Generic, Self
+from typing import Any, ClassVar, Concatenate, Generic, Self
 
 import uvloop
 
@@ -36,11 +36,13 @@ class Node(Generic[M]):
     machine. A node does not start under gevent or eventlet. In all these places, use `Client`.
     """
 
+    _ASYNC: ClassVar[type[AsyncNode[Any]]] = AsyncNode
+
     def __init__(
         self, machine: M, configuration: Configuration, *, log_store: LogStore | None = None
     ) -> None:
         """Prepare a node. It does nothing before `start`."""
-        self._node = AsyncNode(machine, configuration, log_store=log_store)
+        self._node: AsyncNode[M] = self._ASYNC(machine, configuration, log_store=log_store)
         self._loop: asyncio.AbstractEventLoop | None = None
         self._loop_lock = threading.RLock()  # No call may begin while the loop ends.
         self._thread: threading.Thread | None = None
@@ -112,7 +114,7 @@ class Node(Generic[M]):
     @contextlib.contextmanager
     def leading(self) -> Iterator[Lead]:
         """Wait until this node leads: `with node.leading() as lead`. The block must check `lead.active`."""
-        lead = self._wait_for(self._node._next_lead(), cancels=True)
+        lead = self._wait_for(self._node._waits.next_lead(), cancels=True)
         outer, self._of_thread.lead = getattr(self._of_thread, "lead", None), lead
         try:
             yield lead
@@ -120,7 +122,7 @@ class Node(Generic[M]):
             self._of_thread.lead = outer
             end(lead)
             with contextlib.suppress(Stopped, OutcomeUnknown):
-                self._call(lambda: self._node._end_lead(lead))
+                self._call(lambda: self._node._waits.end_lead(lead))
 
     def write(self, command: bytes, timeout: float | None = None) -> Any:
         """Execute a command once on every node. Return what `apply` of the state machine returned."""
@@ -253,7 +255,7 @@ class Calls(Generic[M]):
 
         def results() -> Generator[R]:
             while lead is None or lead.active:
-                waiting = self._node._next_result(watch, self._timeout, stale=self._stale, lead=lead)
+                waiting = self._node._waits.next_result(watch, self._timeout, stale=self._stale, lead=lead)
                 yield from self._outer._wait_for(waiting, cancels=True)
 
         return results()

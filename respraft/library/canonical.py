@@ -33,28 +33,28 @@ LINKS_FOLLOWED: Final = 3
 _CYCLE: Final = b"cycle"
 
 
-def digest_of(value: object, machine: type, *, has_order: bool = False, has_defaults: bool = False) -> bytes:
+def digest_of(value: object, machine: type, *, is_strict: bool = False, has_defaults: bool = False) -> bytes:
     """Return the digest of a value of a state machine of this class.
 
-    With `has_order`, the order of a dict counts, and so do the attributes that a record does not declare.
+    `is_strict`: the order of a dict counts, and so do the attributes that a record does not declare.
     With `has_defaults`, all of its fields do.
     """
     try:
-        return _Walk(machine, has_order, has_defaults).digest(value)
+        return _Walk(machine, is_strict, has_defaults).digest(value)
     except RecursionError:
-        return _FlatWalk(machine, has_order, has_defaults).digest_of_all(value)
+        return _FlatWalk(machine, is_strict, has_defaults).digest_of_all(value)
 
 
-def digests_of_state(state: Mapping[str, Any], machine: type, *, has_order: bool = False) -> dict[str, bytes]:
+def digests_of_state(state: Mapping[str, Any], machine: type, *, is_strict: bool = False) -> dict[str, bytes]:
     """Return a digest for each attribute that differs from the value in the class."""
     digests = {
-        name: digest_of(value, machine, has_order=has_order) for name, value in _own(state, machine).items()
+        name: digest_of(value, machine, is_strict=is_strict) for name, value in _own(state, machine).items()
     }
     return {
         name: digest
         for name, digest in sorted(digests.items())
         if not hasattr(machine, name)
-        or digest != digest_of(getattr(machine, name), machine, has_order=has_order)
+        or digest != digest_of(getattr(machine, name), machine, is_strict=is_strict)
     }
 
 
@@ -72,9 +72,9 @@ def _hashed(parts: Iterable[bytes]) -> bytes:
 
 
 class _Walk:
-    def __init__(self, machine: type, has_order: bool, has_defaults: bool) -> None:
+    def __init__(self, machine: type, is_strict: bool, has_defaults: bool) -> None:
         self._machine = machine
-        self._has_order = has_order
+        self._is_strict = is_strict
         self._has_defaults = has_defaults
         self._done: dict[int, tuple[object, bytes]] = {}  # The object keeps its id in use.
         self._defaults: dict[type, dict[str, bytes | None]] = {}
@@ -98,13 +98,13 @@ class _Walk:
             return [self.digest(value.value)]
         if isinstance(value, dict | UserDict | ChainMap):
             pairs = [self.digest(key) + b":" + self.digest(each) for key, each in value.items()]
-            return [b"{", *(pairs if self._has_order else sorted(pairs))]
+            return [b"{", *(pairs if self._is_strict else sorted(pairs))]
         if isinstance(value, set | frozenset):
             return [b"(", *sorted(map(self.digest, value))]
         if isinstance(value, bytearray):
             return [bytes(value)]
         if is_record(kind):  # Other code may have left attributes that this class does not declare.
-            others = _own(attributes_of(value), kind) if self._has_order else {}
+            others = _own(attributes_of(value), kind) if self._is_strict else {}
             return self._fields(kind, others | {name: getattr(value, name, None) for name in fields_of(kind)})
         if isinstance(value, list | tuple | deque | array | UserList):
             return [b"[", *map(self.digest, value)]

@@ -40,7 +40,7 @@ from respraft.library.errors import (
     Unreachable,
 )
 from respraft.library.machine import Context
-from respraft.library.methods import COMMAND_BYTES_MAX, Method, Methods
+from respraft.library.methods import Method, Methods, checked_size
 from respraft.library.variables import M, P, R
 from respraft.net.client import (
     Connection,
@@ -103,7 +103,7 @@ class _Lineage(NamedTuple):
     origin: bytes = b""
     """Empty: the server does not tell."""
     ancestors: list[bytes] | None = None
-    """None: the node runs a release before 0.9.0."""
+    """None: the node runs 0.8.0, which does not tell."""
 
 
 class _Idle(NamedTuple):
@@ -143,8 +143,7 @@ class _Attempts:
     def __init__(
         self, shared: _Shared, method: Method, command: list[bytes], timeout_s: float, *, stale: bool
     ) -> None:
-        if (size := sum(map(len, command[1:]))) > COMMAND_BYTES_MAX:
-            raise ValueError(f"the command has {size} bytes, but at most {COMMAND_BYTES_MAX} are allowed")
+        checked_size(command)
         self._shared = shared
         self._method = method
         self.is_write: Final = method.is_write

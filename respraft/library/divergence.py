@@ -59,20 +59,20 @@ MANUAL: Final = '"When nodes differ" in docs/library.md'
 _log: Final = logging.getLogger("respraft.machine")
 
 
-def digests_of(machine: UserMachine, *, has_order: bool = False) -> dict[str, bytes]:
+def digests_of(machine: UserMachine, *, is_strict: bool = False) -> dict[str, bytes]:
     """Return a digest for each attribute of the present state, or else the user's own snapshot."""
     snapshot = b"".join(machine.pieces())
     if not machine.has_default_snapshot:
         return {"the snapshot": snapshot}
-    return _digests_in(snapshot, machine.kind, machine.foreign_names(), has_order)
+    return _digests_in(snapshot, machine.kind, machine.foreign_names(), is_strict)
 
 
 def _digests_in(
-    snapshot: bytes, kind: type[Machine], foreign: frozenset[str], has_order: bool = False
+    snapshot: bytes, kind: type[Machine], foreign: frozenset[str], is_strict: bool = False
 ) -> dict[str, bytes]:
     state = decode_state(kind, snapshot)
     return digests_of_state(
-        {name: each for name, each in state.items() if name not in foreign}, kind, has_order=has_order
+        {name: each for name, each in state.items() if name not in foreign}, kind, is_strict=is_strict
     )
 
 

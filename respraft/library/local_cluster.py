@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, Final, Generic, Self
 
+from respraft.library.async_node import AsyncNode
 from respraft.library.blocking import Node
 from respraft.library.configuration import Configuration, Member, reserved_port
 from respraft.library.divergence import digests_of
@@ -21,6 +22,17 @@ PATIENCE_S: Final = 30.0
 """The default timeout of calls, and of all waits. The host of a test may be busy."""
 
 LOOK_S: Final = 0.01
+
+
+class _UnknownAsyncNode(AsyncNode[M]):
+    """A node at a port that nobody else knows. So it need not wait for former peers to dial it."""
+
+    async def _is_sought(self, *_: object) -> bool:
+        return False
+
+
+class _UnknownNode(Node[M]):
+    _ASYNC = _UnknownAsyncNode
 
 
 class Cluster(Generic[M]):
@@ -147,8 +159,7 @@ class Cluster(Generic[M]):
     def _start(self, node_id: NodeId) -> None:
         directory, settings = self._directory / str(node_id), self._settings[node_id]
         configuration = Configuration(id=node_id, directory=directory, members=self._members, **settings)
-        node = Node(self._machines[node_id](), configuration)
-        node._node._awaits_dials = False
+        node = _UnknownNode(self._machines[node_id](), configuration)
         node.start()
         self._nodes[node_id] = node
         self._running.add(node_id)

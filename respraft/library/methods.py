@@ -320,3 +320,11 @@ def _described(part: Any, outer: tuple[object, ...], is_whole: bool) -> Any:
 
 def _in_order(parts: Iterable[object]) -> list[str]:
     return sorted(map(repr, parts))
+
+
+def checked_size(command: list[bytes]) -> int:
+    """Return the size of a command without its name. Raise ValueError if it is too large."""
+    size = sum(map(len, command[1:]))
+    if size > COMMAND_BYTES_MAX:
+        raise ValueError(f"the command has {size} bytes, but at most {COMMAND_BYTES_MAX} are allowed")
+    return size

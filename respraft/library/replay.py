@@ -109,13 +109,13 @@ def _replayed(kind: type[Machine], task: Task) -> Iterator[Seen]:
     names = {name: [each] for name, each in machine.dispatch.names.items()}
     version = kind.__code_version__
     machine.use_code(0, 0, encode(Logged(1, version, names, machine.dispatch.results, first_version=version)))
-    before = digests_of(machine, has_order=True)
+    before = digests_of(machine, is_strict=True)
     yield Seen(before)
     of_class = ClassWatch(kind)
     for place, call in enumerate(task.calls):
         try:
             outcome, is_refused = _run(machine, call)
-            state = digests_of(machine, has_order=True)
+            state = digests_of(machine, is_strict=True)
             changed = ", ".join(
                 sorted(name for name in {*before, *state} if before.get(name) != state.get(name))
             )
@@ -133,7 +133,7 @@ def _replayed(kind: type[Machine], task: Task) -> Iterator[Seen]:
                 machine.commit({b"place": b"%d" % place})
                 machine.flush()
                 machine = _opened(store, kind(), fresh)
-                state = digests_of(machine, has_order=True)
+                state = digests_of(machine, is_strict=True)
         except SnapshotFailed as error:
             yield Seen({}, problem=f"leaves a state without a snapshot: {error.__cause__}")
             return

@@ -32,6 +32,7 @@ import contextlib
 import importlib
 import logging
 import os
+import socket
 import sys
 import time
 from abc import ABC
@@ -40,6 +41,7 @@ from collections import ChainMap, Counter, OrderedDict, UserDict, UserList, defa
 from collections.abc import Callable, Collection, Container, Hashable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import ContextVar
+from datetime import date
 from enum import Enum, Flag
 from itertools import chain, combinations, count, islice, repeat, starmap
 from operator import attrgetter, eq
@@ -81,8 +83,8 @@ _KINDS: Final[tuple[type, ...]] = (
 """The classes of the standard library that can be stored. Snapshots name them by their position."""
 
 _OF_THE_HOST: Final = (
-    *("today", "now", "utcnow", "time", "time_ns", "gmtime", "localtime"),
-    *("getpid", "getcwd", "getuid", "gethostname", "uname", "cpu_count"),
+    *(time.time, time.time_ns, time.gmtime, time.localtime),
+    *(os.getpid, os.getcwd, os.getuid, socket.gethostname, os.uname, os.cpu_count),
 )
 """Built-in functions whose results differ between nodes, although two calls in a row may not show it."""
 
@@ -512,9 +514,10 @@ def _varies(factory: Callable[[], object], machine: type) -> bool:
 
 
 def _asks_the_host(function: object) -> bool:
-    name = getattr(function, "__name__", "")  # `datetime` has a class and a method with the name `time`.
-    is_listed = name in _OF_THE_HOST and (name != "time" or function is time.time)
-    return is_listed or function is _READS_ENVIRONMENT
+    owner = getattr(function, "__self__", None)
+    if isinstance(owner, type) and issubclass(owner, date):  # Each subclass has its own bound methods.
+        return getattr(function, "__name__", "") in ("today", "now", "utcnow")
+    return function is _READS_ENVIRONMENT or any(function is each for each in _OF_THE_HOST)
 
 
 def _have_hashes(keys: list[Any]) -> bool:

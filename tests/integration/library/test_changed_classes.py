@@ -92,7 +92,12 @@ def test_a_new_field_whose_default_would_differ_between_nodes_is_refused(run, va
     assert run(with_id(lambda: [1])) == "Row(euros=5, id=[1])"
 
 
-@pytest.mark.parametrize("midnight", [time, datetime.min.time, lambda: datetime.min.time()])  # noqa: DTZ901, PLW0108
+def now():
+    """Only its name is that of a clock."""
+    return time()
+
+
+@pytest.mark.parametrize("midnight", [time, now, datetime.min.time, lambda: datetime.min.time()])  # noqa: DTZ901, PLW0108
 def test_a_new_field_may_have_a_fixed_time_of_day(run, midnight):
     run(make_dataclass("Row", ["euros"]), count=1)
     row = make_dataclass("Row", ["euros", ("opens", object, field(default_factory=midnight))])
