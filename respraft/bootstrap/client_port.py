@@ -49,13 +49,7 @@ class LoginRefused(CannotConnect):
     """The other node runs, and does not accept the password."""
 
 
-async def ask(
-    address: str,
-    *args: str,
-    timeout_s: float,
-    password: str,
-    tls: Outgoing | None = None,
-) -> Any:
+async def ask(address: str, *args: str, timeout_s: float, password: str, tls: Outgoing | None = None) -> Any:
     """Send a command and return the reply: bytes, int, list or None. A simple string is returned as bytes.
 
     Args:
@@ -70,24 +64,19 @@ async def ask(
         NoAnswer: There was no usable reply within `timeout_s`. The command may have been executed.
         ReplyError: The reply is an error.
     """
-    async with sent(address, *args, timeout_s=timeout_s, password=password, tls=tls) as stream:
+    async with _sent(address, *args, timeout_s=timeout_s, password=password, tls=tls) as stream:
         return _value_of(await stream.reply())
 
 
 @contextlib.asynccontextmanager
-async def sent(
-    address: str,
-    *args: str,
-    timeout_s: float | None,
-    password: str,
-    tls: Outgoing | None,
-    bytes_max: int | None = REPLY_BYTES_MAX,
+async def _sent(
+    address: str, *args: str, timeout_s: float, password: str, tls: Outgoing | None
 ) -> AsyncIterator[Stream]:
     """Send a command, if any, and yield its connection. Arguments and errors are those of `ask`."""
     try:
         host, port = parse(address)
         server = Server(host=host, port=port, password=password)
-        stream = await Stream.open(server, tls or Outgoing(), CONNECT_S, bytes_max)
+        stream = await Stream.open(server, tls or Outgoing(), CONNECT_S, REPLY_BYTES_MAX)
     except ConfigError as error:
         raise CannotConnect(str(error)) from error
     except (LookupFailed, OSError) as error:
@@ -107,7 +96,7 @@ async def sent(
 
 async def probe(address: str, tls: Outgoing, timeout_s: float) -> wire.Status | None:
     """Return what a node tells a proxy, which needs no login. None: it tells nothing. Raises NoAnswer."""
-    async with sent(address, timeout_s=timeout_s, password="", tls=tls) as stream:
+    async with _sent(address, timeout_s=timeout_s, password="", tls=tls) as stream:
         stream.writer.write(wire.GREETING + wire.probe_of(bytes(16)))
         read = stream.reader.readexactly
         with contextlib.suppress(EOFError, ConnectionError, msgspec.DecodeError):
@@ -127,7 +116,7 @@ def parse_reply(data: bytes) -> Any:
 
 
 @contextlib.asynccontextmanager
-async def replying(address: str, timeout_s: float | None) -> AsyncIterator[None]:
+async def replying(address: str, timeout_s: float) -> AsyncIterator[None]:
     """Limit the wait for a reply, and turn failures into the errors of `ask`."""
     try:
         async with asyncio.timeout(timeout_s):
@@ -139,7 +128,7 @@ async def replying(address: str, timeout_s: float | None) -> AsyncIterator[None]
     # TimeoutError is an OSError.
     except (OSError, EOFError, ValueError) as error:
         reason = "" if isinstance(error, EOFError) else str(error)
-        if isinstance(error, TimeoutError) and timeout_s is not None:
+        if isinstance(error, TimeoutError):
             reason = f"no answer within {timeout_s:g} s"
         raise NoAnswer(f"{address}: {reason or 'it closed the connection'}") from error
 

@@ -19,7 +19,6 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from respraft.compat import Compat
 from respraft.config import StorageConfig
 from respraft.engine.disk_full import LASTS_MS
 from respraft.engine.state_machine import KeyspaceMachine
@@ -62,9 +61,8 @@ class DiskWatch(Service):
         config: StorageConfig,
         *,
         node_id: Callable[[], int],
-        compat: Callable[[], Compat],
         reported: Callable[[], Sequence[int]],
-        is_heeded: Callable[[], bool],
+        has_live_report: Callable[[], bool],
         is_gone: Callable[[int], bool],
         is_learner: Callable[[], bool],
         submit: Callable[[Bundle], Refusal | None],
@@ -79,9 +77,8 @@ class DiskWatch(Service):
             path: The data directory.
             config: The limits.
             node_id: Returns the id of this node.
-            compat: Returns the switches of the cluster's feature level.
             reported: Returns the nodes of which the state says that their disks are nearly full.
-            is_heeded: Returns whether the state has a report of this node that has not expired.
+            has_live_report: Returns whether the state has a report of this node that has not expired.
             is_gone: Returns whether this node leads, and a node takes no part in the quorum.
             is_learner: Returns whether this node has no vote.
             submit: Brings a command into the log.
@@ -90,12 +87,13 @@ class DiskWatch(Service):
             free_bytes: Returns the free space of the disk with a path.
             clock: Monotonic, in seconds.
         """
+        self.awaits_answer = False
+        """A command is under way. `check` sends no other one meanwhile."""
         self._path = path
         self._config = config
         self._node_id = node_id
-        self._compat = compat
         self._reported = reported
-        self._is_heeded = is_heeded
+        self._has_live_report = has_live_report
         self._is_gone = is_gone
         self._is_learner = is_learner
         self._gone_s: dict[int, float] = {}  # Reported nodes that are gone, and since when.
@@ -105,7 +103,6 @@ class DiskWatch(Service):
         self._make_room = make_room
         self._slow_level = logging.NOTSET  # At which the slow disk was logged.
         self._grace = Grace(clock)  # Neighbours that start on the same host keep the disk busy.
-        self._waits = False  # For the answer to a command.
         self._was_refused = False
         self._warned = False
         self._told_s = 0.0  # When this node last reported that its disk is full; 0: it has room.
@@ -137,7 +134,7 @@ class DiskWatch(Service):
         own, reported = self._node_id(), self._reported()
         self._gone_s = {each: self._gone_s.get(each, now_s) for each in reported if self._is_gone(each)}
         gone = [each for each, since_s in self._gone_s.items() if now_s - since_s >= GONE_S]
-        if self._waits:
+        if self.awaits_answer:
             return
         is_critical = self._is_critical(free)
         has_changed = is_critical != self._told_critical
@@ -150,7 +147,7 @@ class DiskWatch(Service):
             if own in reported:
                 self._tell(b"END", own)
         elif is_short and (
-            has_changed or self._was_refused or not self._is_heeded() or now_s - self._told_s >= RENEW_S
+            has_changed or self._was_refused or not self._has_live_report() or now_s - self._told_s >= RENEW_S
         ):
             if not self._told_s:
                 _log.error(
@@ -183,7 +180,7 @@ class DiskWatch(Service):
 
     def answer(self, answer: Answer) -> None:
         """Take the reply. If the command was not executed, `check` soon repeats it."""
-        self._waits, self._was_refused = False, answer.refusal is not None
+        self.awaits_answer, self._was_refused = False, answer.refusal is not None
 
     def abort(self) -> None:
         """Do nothing: `answer` cannot fail."""
@@ -200,7 +197,7 @@ class DiskWatch(Service):
 
     def _is_critical(self, free: int) -> bool:
         least = self._config.free_bytes_min * (ENOUGH if self._told_critical else 1)
-        return 2 * free < least and self._compat().reports_critical_disks
+        return 2 * free < least
 
     def _check_speed(self) -> None:
         took_ms = self._write_ms()
@@ -219,7 +216,7 @@ class DiskWatch(Service):
 
     def _tell(self, subcommand: bytes, node_id: int) -> None:
         command = [b"SHORTAGE", subcommand, b"%d" % node_id]
-        self._waits = self._submit(Bundle(self, 0, [command], [], 0)) is None
+        self.awaits_answer = self._submit(Bundle(self, 0, [command], [], 0)) is None
 
 
 def disk_watch_of(node: ConsensusNode[KeyspaceMachine], pins: Callable[[], Sequence[Pin]]) -> DiskWatch:
@@ -228,9 +225,8 @@ def disk_watch_of(node: ConsensusNode[KeyspaceMachine], pins: Callable[[], Seque
         node.config.storage,
         node_id=lambda: node.node_id,
         submit=node.submit,
-        compat=lambda: node.replica.compat,
         reported=node.machine.reported_disks,
-        is_heeded=lambda: node.machine.has_live_report(node.node_id, node.replica.log_time_ms),
+        has_live_report=lambda: node.machine.has_live_report(node.node_id, node.replica.log_time_ms),
         is_gone=partial(is_gone, node.replica),
         is_learner=lambda: node.node_id in node.replica.lag.learners(),
         write_ms=lambda: node.log_store.status().fsync_us_recent / 1000,

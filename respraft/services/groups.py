@@ -160,13 +160,13 @@ class Groups(Service, EffectReceiver):
         """
         self.when_changed: Callable[[], None] = lambda: None
         """Is called when the group has other slots, or must stop."""
-        self.store_claim = store_claim
         self.ownership = ownership
         self._node = node
         self._effects = effects
         self._waits = waits
         self._slots = slots
         self._status = status
+        self._store_claim = store_claim
         self._branch = branch
         self._ranges: object = None
         self._routes: defaultdict[int, _Route] = defaultdict(_Route)
@@ -220,7 +220,7 @@ class Groups(Service, EffectReceiver):
     def claim(self) -> None:
         """Take a proof that this node is in a group. It serves no keys until it has a map."""
         if self._slots() is None and self.ownership.claim():
-            self.store_claim()
+            self._store_claim()
             self._spawn(self._follow_claim(spreads=True))
 
     def later(self, work: Coroutine[None, None, Reply]) -> Deferred:

@@ -173,9 +173,8 @@ class FullDiskSimulation(Simulation):
                 Path("unused"),
                 StorageConfig(free_bytes_min=RESERVE, free_bytes_warn=RESERVE),
                 node_id=lambda: node.id,
-                compat=lambda: node.replica.compat,
                 reported=node.machine.reported_disks,
-                is_heeded=lambda: node.machine.has_live_report(node.id, node.replica.log_time_ms),
+                has_live_report=lambda: node.machine.has_live_report(node.id, node.replica.log_time_ms),
                 is_gone=partial(is_gone, node.replica),
                 is_learner=partial(self._is_learner, node),
                 submit=node.room.submit,
@@ -188,7 +187,7 @@ class FullDiskSimulation(Simulation):
             and self._ends_ms[name] <= node.replica.log_time_ms
             and self._free.get(node.id, ROOMY) < RESERVE
             and node.id not in node.replica.lag.learners()
-            and not watch._waits
+            and not watch.awaits_answer
         )
         told = watch.told
         watch.check(self.schedule.now_us / 1e6)

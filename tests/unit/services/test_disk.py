@@ -4,7 +4,6 @@ from pathlib import Path
 
 import pytest
 
-from respraft.compat import FEATURE_LEVEL, at_level
 from respraft.config import StorageConfig
 from respraft.net.limited_log import GRACE_S
 from respraft.replica.answer import Answer, Refusal
@@ -19,7 +18,6 @@ class Node:
         self.free = 10 * LEAST
         self.write_ms = 1.0
         self.now_s = 0.0
-        self.level = FEATURE_LEVEL
         self.said: list[bytes] = []
         self.refusal: Refusal | None = None
         self.reported: set[int] = set()
@@ -30,9 +28,8 @@ class Node:
             Path("/data"),
             StorageConfig(free_bytes_min=LEAST, free_bytes_warn=2 * LEAST),
             node_id=lambda: 7,
-            compat=lambda: at_level(self.level),
             reported=lambda: sorted(self.reported),
-            is_heeded=lambda: 7 in self.reported and not self.has_expired,
+            has_live_report=lambda: 7 in self.reported and not self.has_expired,
             is_gone=self.gone.__contains__,
             is_learner=lambda: self.is_learner,
             submit=self.submit,
@@ -79,14 +76,6 @@ def test_below_half_the_reserve_the_shortage_is_critical_at_once() -> None:
     assert node.check(133, 0) == [b"SHORTAGE CRITICAL 7"]
     assert node.check(134, 2 * LEAST) == [b"SHORTAGE END 7"]
     assert node.check(135, LEAST + 1) == []
-
-
-def test_below_level_7_a_node_logs_only_what_older_nodes_can_apply() -> None:
-    node = Node()
-    node.level = 6
-    assert node.check(100, 0) == [b"SHORTAGE BEGIN 7"]
-    node.level = 7
-    assert node.check(101, 0) == [b"SHORTAGE CRITICAL 7"]
 
 
 def test_the_leader_ends_the_report_of_a_node_that_stays_away() -> None:
