@@ -75,7 +75,8 @@ def test_a_failed_command_was_executed_too(keyspace: Keyspace) -> None:
     assert keyspace("EXISTS n") == 0
 
 
-def test_a_command_past_the_limit_of_work_was_executed_too(keyspace: Keyspace) -> None:
+def test_below_level_3_a_command_past_the_limit_of_work_was_executed_too(keyspace: Keyspace) -> None:
+    keyspace.machine.use_level(2)
     keyspace.run([b"SADD", b"s", *(b"%d" % member for member in range(WRITE_WORK_MAX // 10))])
     request = f"RAFT.ONCE me 1 SUNIONSTORE union {'s ' * 11}"
     refusal = keyspace.refusal(request)

@@ -51,8 +51,8 @@ def test_idle_times_are_those_of_the_log(keyspace: Keyspace) -> None:
     assert keyspace("XAUTOCLAIM s g you 5000 0 JUSTID") == [b"0-0", [b"1-0"], []]
     keyspace.now_ms += 7
     assert keyspace("XINFO CONSUMERS s g") == [
-        {b"name": b"me", b"pending": 0, b"idle": 5007},
-        {b"name": b"you", b"pending": 1, b"idle": 7},
+        {b"name": b"me", b"pending": 0, b"idle": 5007, b"inactive": 5007},
+        {b"name": b"you", b"pending": 1, b"idle": 7, b"inactive": 7},
     ]
 
 
@@ -73,10 +73,11 @@ def test_plus_means_the_last_entry_of_a_stream(keyspace: Keyspace) -> None:
     keyspace("XTRIM s MAXLEN 0")
     reply = keyspace("XREAD BLOCK 0 STREAMS s +")
     assert isinstance(reply, Later)
-    assert reply.args[-1] == b"3-0"
+    assert reply.args[-1] == b"+"
 
 
-def test_plus_is_no_id_where_it_goes_through_the_log(keyspace: Keyspace) -> None:
+def test_plus_is_no_id_in_an_entry_below_level_3(keyspace: Keyspace) -> None:
+    keyspace.machine.use_level(2)
     keyspace("XADD s 1 a 1")
     script = "return {redis.pcall('XREAD', 'STREAMS', KEYS[1], '+'), redis.call('SET', 'k', 'v')}"
     (refusal, _) = cast(list[Reply], keyspace.apply([b"EVAL", script.encode(), b"1", b"s"]))
@@ -90,6 +91,7 @@ def test_too_much_work_changes_nothing(keyspace: Keyspace) -> None:
         assert (
             keyspace.run([b"XADD", b"s", b"%d" % number, *[b""] * (WRITE_WORK_MAX // 5)]) == b"%d-0" % number
         )
+    keyspace.apply([b"ACL", b"SETUSER", b"default", b"on nopass ~* &* +@all", b"-@long"])
     assert "too much work" in keyspace.refusal("XREADGROUP GROUP g me STREAMS s >")
     assert keyspace("XINFO CONSUMERS s g") == []
 
