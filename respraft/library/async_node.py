@@ -21,7 +21,7 @@ from typing import Any, Concatenate, Final, Generic, Self
 import msgspec
 
 from respraft import assembly
-from respraft.bootstrap.own import settings_of
+from respraft.bootstrap.former_peers import FormerPeers
 from respraft.config import Config, ConfigError
 from respraft.config.memory import fitted, host_bytes
 from respraft.config.open_files import shares, with_room_for_clients
@@ -153,7 +153,7 @@ class AsyncNode(Generic[M]):
         self._ports: ClientPorts | None = None
         self._stopped: asyncio.Event | None = None
         self._calls: set[Call] = set()
-        self._dialled_s = 0.0  # When former peers would have dialled it.
+        self._former_peers: FormerPeers
         self._ended = "the node has not been started"  # Why it is not running.
 
     # -- Start and stop -------------------------------------------------------------------------------
@@ -205,8 +205,9 @@ class AsyncNode(Generic[M]):
             _log.info("%s", note)
         self._services = services = Services(node)
         try:
+            self._former_peers = FormerPeers(node)
             await node.listen()
-            self._dialled_s = asyncio.get_running_loop().time() + settings_of(node).dial_s
+            self._former_peers.begin()
             members = self._configuration.members
             if len(members) == 1 and await self._is_sought(node, members[0]):
                 raise StartRefused(_SOUGHT)
@@ -543,10 +544,7 @@ class AsyncNode(Generic[M]):
         """Tell whether a cluster dials this node although its log is empty. Wait until one would have."""
         if node.log_store.last_index() or own.peer.endswith(":0"):
             return False
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout_at(self._dialled_s):
-                await until(node.replica.membership.is_claimed, PAUSE_S)
-        return node.replica.membership.is_claimed()
+        return await self._former_peers.have_dialled()
 
     @staticmethod
     def _found(node: ConsensusNode[UserMachine], own: Member) -> None:
