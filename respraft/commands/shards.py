@@ -55,12 +55,11 @@ class Versions(msgspec.Struct, frozen=True):
     cards: dict[int, int]
     shared: int
     origins: dict[int, int]
-    group: int = 0
-    """0.4.0 lacks this field and the following ones."""
-    ranges: tuple[SlotRange, ...] = ()
-    removed: tuple[int, ...] = ()
-    move: Move | None = None
-    begun: int = 0
+    group: int
+    ranges: tuple[SlotRange, ...]
+    removed: tuple[int, ...]
+    move: Move | None
+    begun: int
 
     @staticmethod
     def of(known: ShardMap) -> Versions:

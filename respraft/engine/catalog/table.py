@@ -104,10 +104,6 @@ class CommandTable:
             return definition if is_known else _not_yet(definition)
         return definition.refuse_length(len(args))
 
-    def allows_long_commands(self) -> bool:
-        """Tell whether all nodes know long commands. The executor decides whether one may run."""
-        return True
-
     def _unknown(self, args: Args) -> ReplyError:
         family, dot, _ = args[0].upper().partition(b".")
         reason = self.absent.get(family + dot)

@@ -55,7 +55,7 @@ class Transaction:
         "writes",
     )
 
-    def __init__(self, database: int, *, allows_long: bool = True, bytes_max: int = BYTES_MAX) -> None:
+    def __init__(self, database: int, *, bytes_max: int = BYTES_MAX) -> None:
         """Begin without commands.
 
         Args:
