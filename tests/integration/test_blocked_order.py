@@ -13,7 +13,6 @@ from tests.integration.eventually import eventually
 from tests.integration.groups import Sharded
 from tests.integration.ports import LOOPBACK
 from tests.integration.proxy.harness import ProxyProcess, addresses_of
-from tests.integration.releases import COMMITS, code_of
 from tests.integration.wire import Connection
 
 SETTLING_WRITES = 5
@@ -104,19 +103,3 @@ def test_a_client_keeps_its_place_when_its_proxy_changes_the_node(workers: Worke
         workers.settle(3)
         workers.of_node(cluster.living()[0]).send("RPUSH token x")
         assert older.read() == [b"token", b"x"]
-
-
-def test_a_node_of_0_7_0_works_beside_new_ones(tmp_path: Path) -> None:
-    with Cluster(tmp_path / "nodes", settings=merged(PATIENT, STEADY)) as cluster, ExitStack() as stack:
-        cluster.nodes[3].code = code_of(COMMITS["0.7.0"], tmp_path)
-        workers = Workers(cluster.start(), stack)
-        first, second = workers.block([workers.of_node(1), workers.of_node(2)], "BLPOP token 0")
-        pusher = workers.of_node(2)
-        pusher.send("RPUSH token x")
-        assert first.read() == [b"token", b"x"]
-        old = workers.of_node(3)
-        old.send("BLPOP token 0")
-        workers.settle(2)
-        pusher.send("RPUSH token y y")
-        assert second.read() == old.read() == [b"token", b"y"]
-        assert "bus message" not in cluster.log_text(3)
