@@ -1,11 +1,16 @@
 """Typed state machines in mixed versions never diverge, and a node that computes wrongly heals itself."""
 
 import logging
+from functools import partial
 from typing import Final
 
 import pytest
 
+from respraft import version
+from respraft.library import divergence
+from respraft.replica import applier
 from tests.simulation.library.run import LibrarySimulation
+from tests.simulation.restores.cluster import CALM
 from tests.simulation.search import run_until
 from tests.simulation.simulation import Result, run_seed
 
@@ -31,6 +36,15 @@ def _run(seed: int) -> Result:
 
 def test_clusters_with_typed_machines_in_mixed_versions_pass_all_checks() -> None:
     run_until(USUAL, _run, lambda result: result.library, least=4)
+
+
+def test_a_seed_gives_the_same_trace_with_a_longer_version(monkeypatch: pytest.MonkeyPatch) -> None:
+    """In one process, because replies contain sets, whose order differs between processes."""
+    run = partial(run_seed, 0, ticks=50, overrides=CALM | {"nodes": 3, "clients": 2}, kind=LibrarySimulation)
+    before = run().trace_digest
+    for module in (version, applier, divergence):
+        monkeypatch.setattr(module, "VERSION", "10.20.30.post4+a.much.longer.version")
+    assert run().trace_digest == before
 
 
 @pytest.mark.release

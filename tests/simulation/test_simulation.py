@@ -12,7 +12,6 @@ import pytest
 
 from respraft.config import RaftConfig
 from tests.simulation import faults
-from tests.simulation.library.run import LibrarySimulation
 from tests.simulation.mutations_states import RESUMES
 from tests.simulation.node import ProcessDied
 from tests.simulation.proxied.run import ProxiedSimulation
@@ -71,7 +70,7 @@ def digests() -> list[str]:
     small = CALM | {"nodes": 3, "clients": 2, "raft": RaftConfig(heartbeat_ms=20, election_timeout_ms=100)}
     results = [run_seed(0, ticks=100, overrides=small | {"wrong_states": 20.0})]
     assert results[0].installs
-    for kind in (ProxiedSimulation, ShardedSimulation, LibrarySimulation):
+    for kind in (ProxiedSimulation, ShardedSimulation):
         results.append(run_seed(0, ticks=50, overrides=small, kind=kind))
     return [result.trace_digest for result in results]
 
