@@ -17,7 +17,7 @@ How it is tuned:
 * Each change notes the rows that it leaves dead, and `reclaimer.py` compacts where they are many. Until
   then, iterations jump over them (`state_walk.py`, `dead_runs.py`).
 * The first level shrinks while there are few writes (`state_levels.py`).
-* From feature level 3 on, large values go to blob files (`state_blobs.py`).
+* On a running node, large values go to blob files (`state_blobs.py`).
 
 A worker's changes arrive as one table file, which RocksDB ingests atomically. rocksdict cannot put the
 deletion of a range into such a file. So a change with ranges has three durable steps:

@@ -138,7 +138,7 @@ class StateStore(Protocol):
         return
 
     def allow_blob_files(self) -> None:
-        """Note that the cluster's feature level allows blob files (`state_blobs.py`)."""
+        """Let large values go to blob files (`state_blobs.py`). Offline tools do not call this."""
         return
 
     def flush(self) -> None:
