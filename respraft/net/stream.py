@@ -2,11 +2,12 @@
 
 import asyncio
 import contextlib
+import ssl
 from collections.abc import Sequence
 from itertools import product
 from typing import Any, Final, Self
 
-from respraft.net.client import Replies, Server, ServerError, packed
+from respraft.net.client import Replies, Server, ServerError, handshake_failure, packed
 from respraft.net.resolver import RESOLVER
 from respraft.net.socket_state import has_peer_closed
 from respraft.net.tls import Outgoing
@@ -37,6 +38,22 @@ class Stream:
             except OSError as error:
                 failure = error
         raise failure
+
+    @classmethod
+    async def open_as_client(cls, server: Server) -> Self:
+        """Connect as `Connection` does: also to a Unix socket, and with a check of the certificate's name.
+
+        Raises ServerFailed for a failed TLS handshake, or OSError.
+        """
+        try:
+            reader, writer = await (
+                asyncio.open_unix_connection(server.path)
+                if server.path
+                else asyncio.open_connection(server.host, server.port, ssl=server.context())
+            )
+        except ssl.SSLError as error:
+            raise handshake_failure(server, error) from error
+        return cls(reader, writer, Replies())
 
     async def log_in(self, server: Server) -> ServerError | None:
         """Send the password. Return the refusal, if there is one."""
