@@ -22,10 +22,13 @@ class Network:
         self.round_trips_s = dict(enumerate(round_trips_s, 1))
         self.fields = {each: {} for each in self.round_trips_s}
         self._now_s, self._timers, self._order = 0.0, [], count()
+        self._transports = []
         self.proxy = Proxy(given, self, Limits())
         self.proxy.start()
 
     def used_after(self, seconds):
+        for each in self._transports:
+            each.tell_change()
         end_s = self._now_s + seconds
         while self._timers[0][0] <= end_s:
             self._now_s, _, callback = heapq.heappop(self._timers)
@@ -39,7 +42,8 @@ class Network:
         heapq.heappush(self._timers, (self._now_s + delay_s, next(self._order), callback))
 
     def connect(self, address, protocol):
-        self.call_later(0, lambda: protocol.connection_made(Transport(self, int(address), protocol)))
+        self._transports.append(transport := Transport(self, int(address), protocol))
+        self.call_later(0, lambda: protocol.connection_made(transport))
 
     def random_id(self):
         return bytes(16)
@@ -51,13 +55,26 @@ class Network:
 class Transport:
     def __init__(self, network, node, protocol):
         self._network, self._node, self._protocol = network, node, protocol
+        self._told = None
 
     def write(self, data):
-        network, kind = self._network, data.removeprefix(wire.GREETING)[0]
+        kind = data.removeprefix(wire.GREETING)[0]
         if kind == wire.HELLO:
             self._answer(wire.TO_PROXY.pack(wire.FRAME, 0, 0, 0, 0, 0, wire.NUMBER_MAX, 0))
-        if kind != wire.PROBE:
-            return
+        if kind == wire.PROBE:
+            self._tell(wire.SERVED)
+
+    def tell_change(self):
+        """A node tells its probes of a new status unasked."""
+        if self._told not in (None, self._status()):
+            self._tell(0)
+
+    def _tell(self, flags):
+        body = self._told = self._status()
+        self._answer(wire.TO_PROXY.pack(wire.FRAME | flags, len(body), 0, 0, 0, 0, 0, 0) + body)
+
+    def _status(self):
+        network = self._network
         fields = {
             "revision": 0,
             "node": self._node,
@@ -68,8 +85,7 @@ class Transport:
             "level": LIVE_LEVEL_MIN,
         }
         fields |= {"members": list(map(str, network.fields)), **network.fields[self._node]}
-        body = wire.encode(wire.Status(is_open=True, refusal="", **fields))
-        self._answer(wire.TO_PROXY.pack(wire.FRAME | wire.SERVED, len(body), 0, 0, 0, 0, 0, 0) + body)
+        return wire.encode(wire.Status(is_open=True, refusal="", **fields))
 
     def _answer(self, frame):
         network = self._network
@@ -123,6 +139,8 @@ def test_a_node_that_was_only_busy_has_not_died():
     network.used_after(1)
     [node] = network.proxy.nodes
     network.round_trips_s[1] = 3
+    while not node.is_overdue:  # An idle proxy asks seldom.
+        network.used_after(0.1)
     assert (network.used_after(2.5), node.failures) == (None, 1)
     network.round_trips_s[1] = 0.0001
     assert (network.used_after(2), node.failures) == (1, 0)
