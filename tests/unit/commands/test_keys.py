@@ -154,7 +154,7 @@ def test_a_scan_returns_all_keys_if_its_count_allows(call, level, surplus, may_b
 def test_a_scan_looks_at_a_bounded_number_of_keys(keyspace: Keyspace) -> None:
     keys = [b"%d" % number for number in range(SCAN_COUNT_MAX + 500)]
     keyspace.run([b"MSET", *(word for key in keys for word in (key, b""))])
-    first = keyspace("SCAN 0 COUNT 9223372036854775807")
+    first = keyspace(f"SCAN 0 COUNT {len(keys) - 1}")
     assert isinstance(first, list)
     assert SCAN_COUNT_MAX <= len(first[1]) < len(keys)
     second = keyspace.run([b"SCAN", first[0], b"COUNT", b"10000"])
@@ -163,12 +163,18 @@ def test_a_scan_looks_at_a_bounded_number_of_keys(keyspace: Keyspace) -> None:
     assert sorted(first[1] + second[1]) == sorted(keys)
 
 
-@pytest.mark.parametrize("cursor", ["1", "4294967295", "4294967296", "18446744073709551615", "-1"])
+@pytest.mark.parametrize("cursor", ["1", "4294967295", "4294967296", "18446744073709551615"])
 def test_any_number_is_a_cursor(keyspace: Keyspace, cursor: str) -> None:
     keyspace("SET k v")
     reply = keyspace(f"SCAN {cursor}")
     assert isinstance(reply, list)
     assert reply[0] == b"0"
+
+
+def test_a_negative_number_is_a_cursor_only_below_level_3(keyspace: Keyspace) -> None:
+    assert keyspace.refusal("SCAN -1") == "ERR invalid cursor"
+    keyspace.machine.use_level(2)
+    assert keyspace("SCAN -1") == [b"0", []]
 
 
 def test_randomkey_reaches_every_key(keyspace: Keyspace) -> None:

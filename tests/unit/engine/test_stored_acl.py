@@ -178,7 +178,7 @@ def test_entries_below_level_3_do_not_check_an_unreadable_default_user() -> None
 
 def test_before_the_raise_a_client_is_checked_as_after_it() -> None:
     keyspace = at_level(1)
-    assert set_user(keyspace, b"x", b"on", b"+get", b"-@read", b"+set", b"~a") == OK
+    assert set_user(keyspace, b"x", b"on", b"+set", b"~a") == OK
     assert set_user(keyspace, b"damaged", b"on", b"~*", b"+set", b"+select|0 1") == OK
     accounts = make_accounts(users=keyspace.machine.users)
 
