@@ -44,14 +44,12 @@ from respraft.library.methods import Method, Methods, checked_size
 from respraft.library.variables import M, P, R
 from respraft.net.client import (
     Connection,
-    Replies,
     Server,
     ServerError,
     ServerFailed,
     ServerRefused,
     client_context,
     fields_of,
-    handshake_failure,
     packed,
     reason_of,
     server_at,
@@ -490,16 +488,8 @@ class AsyncClient(_Client[M]):
 
 
 async def _opened(server: Server) -> Stream:
-    """Connect and log in. Unlike `Stream.open`, this checks the name in the certificate."""
-    try:
-        reader, writer = await (
-            asyncio.open_unix_connection(server.path)
-            if server.path
-            else asyncio.open_connection(server.host, server.port, ssl=server.context())
-        )
-    except ssl.SSLError as error:
-        raise handshake_failure(server, error) from error
-    stream = Stream(reader, writer, Replies())
+    """Connect and log in."""
+    stream = await Stream.open_as_client(server)
     try:
         refusal = await stream.log_in(server)
         if refusal is not None and "without any password configured" not in str(refusal):
@@ -508,7 +498,7 @@ async def _opened(server: Server) -> Stream:
                 f"{server.address} refuses the login: {_HINTS['password'] if is_missing else refusal}"
             )
     except BaseException:
-        writer.transport.abort()
+        stream.writer.transport.abort()
         raise
     return stream
 
