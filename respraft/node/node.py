@@ -42,7 +42,7 @@ from respraft.node.housekeeping import Housekeeping, as_buffered
 from respraft.node.interface import BusReceiver, EffectReceiver, NodeClient, SystemClocks
 from respraft.node.log_writer import StoreWriter
 from respraft.node.replies import give
-from respraft.node.retention_log import RetentionLog
+from respraft.node.retention_log import log_loss
 from respraft.node.rollback_note import RollbackNote
 from respraft.node.snapshots import StateThread
 from respraft.node.startup import check_format, check_state, start_replica
@@ -70,7 +70,7 @@ from respraft.storage.directory import DataDirectory, lacks_hard_links
 from respraft.storage.disk_waits import DiskWaits
 from respraft.storage.files import File
 from respraft.storage.interface import LogStore
-from respraft.storage.log import RocksLog, open_log
+from respraft.storage.log import open_log
 from respraft.storage.log_check import CHECKED_BYTES_MAX
 from respraft.storage.log_head import adopt_log, start_log
 from respraft.storage.read_ahead import ReadAhead
@@ -152,7 +152,6 @@ class ConsensusNode[M: Machine]:
         self._announcer = StatusLog(config, clock=time.monotonic)
         self.names: Final = NameCheck()
         self._housekeeping = Housekeeping(margin_bytes(config.raft), time.monotonic())
-        self._retention_log = RetentionLog(config.raft)
         self._secret_file = SecretFile("cluster.secret_file", config.cluster.secret_file, SECRETS_MAX)
         self._credentials = self._polls()
         with contextlib.ExitStack() as opened:
@@ -167,6 +166,7 @@ class ConsensusNode[M: Machine]:
                     checked_bytes_max=CHECKED_BYTES_MAX,
                 )
                 opened.callback(log.close)
+                log.allow_payload_files()
             else:
                 opened.callback(DataDirectory(config.node.data_dir).close)
                 start_log(log_store, config.node.id, config.cluster.id)
@@ -264,7 +264,6 @@ class ConsensusNode[M: Machine]:
             self._check_names,
             self._observe_disk,
             lambda: self._keep_house(self.replica.status(), self._connected()),
-            self._follow_level,
             self._rollback_note.update,
             self.trust.save,
             self._raise_defect,
@@ -509,6 +508,7 @@ class ConsensusNode[M: Machine]:
             raise
         store.reclaimer.report_defect = self._defects.append
         store.reclaimer.start()
+        store.allow_blob_files()
         return ThreadedStateStore(store, ahead=ReadAhead(store.get_many), waits=DiskWaits(self._keep_alive))
 
     def _check_names(self) -> None:
@@ -647,9 +647,8 @@ class ConsensusNode[M: Machine]:
         disk = Disk(self._store.size().file_bytes, log_bytes, room)
         if snapshots.observe(disk):
             self.driver.wake()
-        self._retention_log.check_settings(disk)
         for loss in snapshots.retention.take_losses():
-            self._retention_log.lost(loss)
+            log_loss(loss)
             if loss.after_snapshot and self.replica.leading.active:
                 self.states.note_failure(loss.member, f"it could not catch up afterwards: {loss.reason}")
         self.states.report_arrival()
@@ -700,13 +699,6 @@ class ConsensusNode[M: Machine]:
         secret = self._secret_file.changed(forced=forced)
         if secret is not None:
             self.network.secret = secret.encode()
-
-    def _follow_level(self) -> None:
-        """Allow the formats on disk that the cluster's feature level has."""
-        if self.replica.compat.files_for_large_values:
-            self._store.allow_blob_files()
-            if isinstance(self.log_store, RocksLog):
-                self.log_store.allow_payload_files()
 
 
 def _identity_of(peer: Introduction) -> PeerIdentity:

@@ -55,8 +55,7 @@ class RollbackNote:
         _log.error(
             "%s is an older copy: this node has confirmed entry %d to node %d, and has lost it. Its disk was "
             "rolled back to a snapshot, or has lost synced writes. The node does not vote until it has "
-            "caught up, which it does by itself. If the leader runs a release before 0.4.0, restart "
-            "the leader",
+            "caught up, which it does by itself",
             self._path.parent,
             lost.index,
             lost.leader,

@@ -298,7 +298,7 @@ class StateThread(States, SnapshotOwner):
         # Read the term after the snapshot was taken. All entries in the snapshot were committed by then, so
         # every leader of this term or a newer one has them. That need not be true for an earlier term.
         term = self._replica.status().raft.term
-        return Offer(self._node_id, secrets.randbits(63), term, index, sizes, vouches=True), files
+        return Offer(self._node_id, secrets.randbits(63), term, index, sizes), files
 
     def remove_snapshot(self, files: StateFiles) -> None:
         """Remove the files of a snapshot, on the thread."""

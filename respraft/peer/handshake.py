@@ -17,9 +17,6 @@ other. A node refuses versions that it does not know, and both nodes log the two
 still talk to this one: both prologues carry a version, so the later node learns that it must use version 1.
 New fields at the end of a message need no new version, because other nodes ignore them (`codec.py`).
 
-The first release (commit e3e9476) also says version 1, but its messages differ: most begin with the sender's
-id. Both sides recognise it by its first message, and refuse it with the instruction for that upgrade.
-
 **The secret.** With a cluster secret each side proves that it has the secret:
 
     HMAC-SHA256(secret, role | Hello | Challenge | what the side says with it)
@@ -54,7 +51,7 @@ import hmac
 import struct
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, Final, Literal, Protocol
+from typing import Any, Final, Protocol
 
 import msgspec
 
@@ -65,7 +62,6 @@ from respraft.peer.interface import Caller, Introduction, Objection
 from respraft.raft.message import NOBODY, NodeId
 
 PROTOCOL_VERSION: Final = 1
-"""The version of release 0.1.0."""
 MAGIC: Final = b"respraft"
 NONCE_BYTES: Final = 32
 HANDSHAKE_FRAME_BYTES_MAX: Final = 4096
@@ -90,7 +86,7 @@ FOR_IDENTIFICATION: Final = 2
 FOR_GROUP: Final = 3
 """The nodes are in different groups of a sharded cluster (`group_link.py`)."""
 FOR_INQUIRY: Final = 4
-"""The dialer asks for the status, or to join (`bootstrap/peer_port.py`). From release 0.7.0 on."""
+"""The dialer asks for the status, or to join (`bootstrap/peer_port.py`)."""
 _OF_ANY_CLUSTER: Final = (FOR_GROUP, FOR_INQUIRY)
 
 ANONYMOUS: Final = Introduction("", NOBODY, 0, 0, empty=False, level=FEATURE_LEVEL)
@@ -114,11 +110,6 @@ _TEXT_OF_CODE: Final = {
     NEEDS_TLS: "it needs TLS, and this link has none. Compare peer.tls and [tls] of both nodes",
     WRONG_VERSION: "it uses another version of the peer protocol. Run the same release on all nodes",
 }
-_STOP_ALL: Final = (
-    "the first release of respraft (e3e9476), which cannot talk to later ones, so a rolling upgrade is not "
-    "possible. All nodes have to be stopped for this upgrade: stop all nodes, install the new release on "
-    "each, and start them again"
-)
 _NO_TEXT: Final = "the reason is in the log of the other node"
 """The refused side logs this when it gets an error code without a text."""
 
@@ -142,7 +133,7 @@ class Proof(msgspec.Struct, tag=3, array_like=True, frozen=True, omit_defaults=T
     """Dialer to acceptor: proves that the dialer has the secret."""
 
     digest: bytes  # b"" without a secret, or if it is optional.
-    offer: bytes = b""  # The digest of an optional secret. Releases before 0.3.0 ignore it.
+    offer: bytes = b""  # The digest of an optional secret.
 
 
 class Welcome(msgspec.Struct, tag=4, array_like=True, frozen=True):
@@ -198,15 +189,6 @@ _INTRODUCTION: Final[Codec[Introduction]] = Codec(Introduction)
 _FIELDS: Final[Codec[list[msgspec.Raw]]] = Codec(list[msgspec.Raw])
 
 _FIELDS_AT_LEVEL_8: Final = 15
-
-_FIRST_INTRODUCTION_FIELDS: Final = 9
-"""An Introduction of the first release has this many fields. All later releases send more."""
-_FIRST_HELLO: Final = msgspec.msgpack.Decoder(tuple[int, list[Any], int, bytes, int])
-_FIRST_ANSWERS: Final = (
-    msgspec.msgpack.Decoder(tuple[Literal[2], int, bytes]),
-    msgspec.msgpack.Decoder(tuple[Literal[5], int, str, str]),
-)
-"""Challenge and Refused of the first release."""
 
 
 class Handshake:
@@ -390,9 +372,6 @@ class Dialing(Handshake):
         return b""
 
     def _on_frame(self, body: bytes) -> bytes:
-        if not self._challenge and any(_fields(form, body) for form in _FIRST_ANSWERS):
-            self.refusal = Refusal(WRONG_VERSION, f"node {self._to} runs {_STOP_ALL}", by_peer=False)
-            return b""
         message = _CODEC.decode(body)
         if isinstance(message, Refused):
             self.refusal = self._on_refused(message)
@@ -479,8 +458,6 @@ class Accepting(Handshake):
     def _on_frame(self, body: bytes) -> bytes:
         message = _CODEC.decode(body)
         if isinstance(message, Hello) and self._claimed is None:
-            if (fields := _fields(_FIRST_HELLO, body)) and len(fields[1]) == _FIRST_INTRODUCTION_FIELDS:
-                return self._refuse_first_release(message)
             if message.purpose not in (FOR_MESSAGES, FOR_SNAPSHOT, FOR_IDENTIFICATION, *_OF_ANY_CLUSTER):
                 raise PeerProtocolError(f"connection with the unknown purpose {message.purpose}")
             _check_address(message.introduction)
@@ -494,13 +471,6 @@ class Accepting(Handshake):
         if isinstance(message, Proof) and self._claimed is not None:
             return self._on_proof(message, self._claimed)
         raise PeerProtocolError(f"unexpected {type(message).__name__}")
-
-    def _refuse_first_release(self, hello: Hello) -> bytes:
-        """Refuse a dialer of the first release, in a message that it can read and log."""
-        text = f"node {hello.introduction.node_id} runs {_STOP_ALL}"
-        self.refusal = Refusal(WRONG_VERSION, text, by_peer=False)
-        refused = (Refused.__struct_config__.tag, hello.to, WRONG_VERSION, text)
-        return _OUR_PROLOGUE + encode_frame(HANDSHAKE, msgspec.msgpack.encode(refused))
 
     def _on_proof(self, proof: Proof, hello: Hello) -> bytes:
         peer = hello.introduction
@@ -553,14 +523,6 @@ class Accepting(Handshake):
         told = _refused(code, text)
         digest = self._digest(_REFUSER, self._hello, self._challenge, _said_in(told))
         return self._refuse(code, text, Refused(told.code, told.text, digest))
-
-
-def _fields(form: msgspec.msgpack.Decoder[Any], body: bytes) -> Any:
-    """Return the fields of a message; None if it has another form."""
-    try:
-        return form.decode(body)
-    except msgspec.MsgspecError, ValueError, RecursionError:
-        return None
 
 
 def _with_level_of_group(peer: Introduction, encoded: msgspec.Raw) -> Introduction:

@@ -19,8 +19,7 @@ of that file from its beginning or its last Vouch, so each chunk also checks the
   them. They may be damaged, or come from another node, so names and sizes prove nothing. The receiver sends
   the SHA-256 of each *block* of them, a little ahead of the position. The sender compares it with its own
   bytes, and answers with a Vouch, or with chunks that overwrite the block. So both nodes read at the same
-  time, and neither is silent for longer than one block takes. Releases before 0.8.0 keep and vouch for
-  nothing.
+  time, and neither is silent for longer than one block takes.
 * **Flow control.** At most `WINDOW_BYTES` are sent and not written yet by the receiver, so a slow disk there
   needs no memory. The sender also keeps to a data rate, so that the transfer does not slow down clients.
   Neither limit applies to blocks that are only compared.
@@ -55,7 +54,7 @@ BLOCKS_AHEAD: Final = 16
 """Most blocks whose digests the receiver has sent, and that the transfer has not passed."""
 
 FILES_MAX: Final = 1_000_000
-"""Most files of one snapshot: enough for 20 TiB. Releases before 0.4.0 accept 10,000."""
+"""Most files of one snapshot: enough for 20 TiB."""
 
 OFFER_BYTES_MAX: Final = 32 * FILES_MAX
 """Longest offer. It is one frame, and RocksDB's names are short."""
@@ -76,7 +75,7 @@ class Offer(msgspec.Struct, tag=1, array_like=True, frozen=True):
     term: Term  # The current term of the sender.
     index: Index
     files: list[FileSize]
-    vouches: bool = False  # The sender understands `Accept.kept` and `Have`.
+    vouches: bool = True  # Without it, a receiver of 0.8.0 keeps no files.
 
     @property
     def size(self) -> int:
@@ -440,8 +439,7 @@ def worth_keeping(offer: Offer, left: Mapping[str, int]) -> dict[str, int]:
 
     The receiver removes the others first. So it never has more bytes than one snapshot.
     """
-    files = offer.files if offer.vouches else []
-    return {name: left[name] for name, size in files if 0 < left.get(name, 0) <= size}
+    return {name: left[name] for name, size in offer.files if 0 < left.get(name, 0) <= size}
 
 
 def digest_of(data: bytes) -> bytes:

@@ -208,8 +208,8 @@ class HeartbeatRequest(msgspec.Struct, tag=7, array_like=True, frozen=True):
     round: Count
     time_ms: TimeMs
     promise_ms: PromiseMs = 0  # 0: the leader uses no lease.
-    distance_us: Count = 0  # Releases before 0.5.0 ignore it.
-    silence_ms: Count = 0  # 0: the election timeout counts. Releases before 0.7.0 ignore it.
+    distance_us: Count = 0
+    silence_ms: Count = 0  # 0: the election timeout counts.
 
 
 class HeartbeatResponse(msgspec.Struct, tag=8, array_like=True, frozen=True, omit_defaults=True):
@@ -219,8 +219,7 @@ class HeartbeatResponse(msgspec.Struct, tag=8, array_like=True, frozen=True, omi
     term: Term
     round: Count
     wall_ms: TimeMs
-    # The heartbeat has named this entry, which the follower may have lost (`rollback.py`). Releases before
-    # 0.4.0 ignore it.
+    # The heartbeat has named this entry, which the follower may have lost (`rollback.py`).
     lost_index: Index = 0
 
 

@@ -7,7 +7,7 @@ names an entry after the end of the log, or any entry in a term that this node h
 **Meanwhile** the node does not campaign. Its log no longer protects what it has confirmed, so it votes only
 for candidates that have all entries which were committed with its help: that leader, or a node with an entry
 of a later term. Its answers to heartbeats tell the leader to forget what it has confirmed. The leader then
-probes it like a new follower. A leader before 0.4.0 ignores that, and the node waits for the next one.
+probes it like a new follower.
 
 **The end.** The node has on disk all that a leader has committed, including an entry of that leader's term,
 and all for which the leader has vouched to it (`vouching.py`).

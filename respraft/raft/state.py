@@ -150,7 +150,7 @@ class RaftState:
         self.flowing_ticks = 0  # Ticks in a row with new entries, and with all earlier ones committed.
 
         # Commits by followers (`vouching.py`). The indexes are of this term.
-        self.vouches = False  # The driver sets this when all members know the rule.
+        self.vouches = False  # The driver turns it on.
         self.withholds_first_entry = False  # From learners, so that new members begin with a snapshot.
         self.vouched_index: Index = 0  # The highest one that this node has vouched for.
         self.leaders_index: Index = 0  # The highest one that the leader has vouched for to this node.

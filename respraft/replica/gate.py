@@ -27,7 +27,6 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from respraft.compat import at_level
 from respraft.config import ClientConfig
 from respraft.raft.message import NOBODY, Entry, Index, NodeId, Term
 from respraft.raft.node import RaftNode
@@ -298,10 +297,6 @@ class Gate:
         """Append a verdict if one is due, once in a term."""
         core = self._core
         verdict = _due_verdict(wait, now_ms)
-        if verdict is Verdict.STARVED and not at_level(self._applier.level).excuses_starved_workers:
-            verdict = Verdict.TIMED_OUT
-        if verdict is Verdict.ENDED_NODE and not at_level(self._applier.level).bars_fatal_writes:
-            verdict = Verdict.WORKER_DIED
         if verdict is not None and wait.decided_term != core.term:
             wait.decided_term = core.term
             index = core.propose(verdict_payload(wait.entry.index, verdict))

@@ -25,7 +25,6 @@ from typing import Final
 
 import msgspec
 
-from respraft.compat import at_level
 from respraft.config import TICK_MS, ClientConfig
 from respraft.raft.message import Index, NodeId
 from respraft.raft.node import RaftNode
@@ -143,7 +142,7 @@ class Health:
             self._report(msgspec.structs.replace(self._own, sender=self._core.node_id, ready=ready))
 
     def link_down(self, peer: NodeId) -> None:
-        """Forget the report of a peer. It may come back with a release that sends none."""
+        """Forget the report of a peer."""
         self._reports.pop(peer, None)
 
     def look(self, *, loading: bool, state_is_wrong: bool, applies: bool) -> None:
@@ -217,10 +216,10 @@ class Health:
         return [peer for peer, (_, at_ms) in self._reports.items() if self.now_ms - at_ms >= AWAY_MS]
 
     def is_ready(self, peer: NodeId) -> bool:
-        """Return whether a peer says that it is ready. One of a release without reports counts as ready."""
+        """Return whether a peer says that it is ready. One that is not linked counts as ready."""
         if peer in self._reports:
             return self._reports[peer][0].ready
-        return peer not in self._linked or not at_level(self._linked[peer].level).reports_health
+        return peer not in self._linked
 
     def successors(self) -> list[NodeId]:
         """Return the other voters that can lead. None if too few voters can write their votes."""
@@ -286,20 +285,17 @@ class Health:
         self._own = report
         if is_news or self.now_ms - self._reported_ms >= REPORT_MS:
             self._reported_ms = self.now_ms
-            for node_id, peer in self._linked.items():
-                if at_level(peer.level).reports_health:
-                    self._send(node_id, report)
+            for node_id in self._linked:
+                self._send(node_id, report)
 
     def _voting_peers(self) -> list[HealthReport]:
-        """Return the recent reports of the connected voters. A node of an older release counts as healthy."""
+        """Return the recent reports of the connected voters."""
         configuration = self._core.configuration
         found = []
-        for node_id, peer in self._linked.items():
+        for node_id in self._linked:
             if configuration is None or not configuration.is_voter(node_id):
                 continue
             known = self._reports.get(node_id)
-            if not at_level(peer.level).reports_health:
-                found.append(HealthReport(node_id, "", True, True, 0))
-            elif known is not None and self.now_ms - known[1] < DOUBT_MS:
+            if known is not None and self.now_ms - known[1] < DOUBT_MS:
                 found.append(known[0])
         return found

@@ -19,7 +19,7 @@ class ForwardRequest(msgspec.Struct, tag=32, array_like=True, frozen=True):
     term: Term
     session: Index  # Session number; 0 if the payload opens a session.
     payloads: list[bytes]
-    padding: bytes = b""  # Comes back in the answer. Releases before 0.4.0 ignore it.
+    padding: bytes = b""  # Comes back in the answer.
 
 
 class ForwardRefusal(msgspec.Struct, tag=33, array_like=True, frozen=True):
@@ -99,9 +99,9 @@ class HealthReport(msgspec.Struct, tag=39, array_like=True, frozen=True):
     writes_log: bool  # It can vote, and acknowledge entries.
     can_lead: bool
     write_us: Count  # How long a probe of its log's disk usually takes; 0: unknown.
-    ready: bool = True  # See `readiness.py`. Releases before 0.4.0 do not tell.
-    # For `retention.py`. Releases before 0.6.0 do not tell.
-    log_index: Index | None = None  # Up to here, its log is committed and durable.
+    ready: bool = True  # See `readiness.py`.
+    # For `retention.py`.
+    log_index: Index = 0  # Up to here, its log is committed and durable.
     snapshot_index: Index = 0  # The snapshot of which it has a part; 0: none.
     is_receiving: bool = False  # That snapshot makes progress.
 

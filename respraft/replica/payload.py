@@ -94,14 +94,13 @@ TIME_PAYLOAD: Final = _HEADER.pack(KIND_TIME, 0, 0)
 
 
 COMPARE_PAYLOAD: Final = _HEADER.pack(KIND_TIME, 1, 0)
-"""For an entry after which all nodes compare their states. For older releases, it only advances the time."""
+"""For an entry after which all nodes compare their states."""
 
 ABANDON_PAYLOAD: Final = _HEADER.pack(KIND_TIME, 2, 0)
-"""For an entry that ends an abandoned history (`abandonment.py`). Older releases only advance the time."""
+"""For an entry that ends an abandoned history (`abandonment.py`)."""
 
 CONTINUE_PREFIX: Final = _HEADER.pack(KIND_TIME, 3, 0)
-"""With a key, for an entry after which all nodes compare the next part of their states. Older releases only
-advance the time."""
+"""With a key, for an entry after which all nodes compare the next part of their states."""
 
 CODE_PREFIX: Final = _HEADER.pack(KIND_CODE, 0, 0)
 """For an entry that tells a state machine of the library what the code of all members can do."""

@@ -9,7 +9,7 @@ second it tries what a command needs. This *trial* has passed when
   So are the batches that have waited for the present leader, which may hardly last longer than the barrier.
 
 The request and its answer are padded to more than one packet, so they fail on a link that carries only small
-ones. A trial appends no entry, and leaders of all releases answer it.
+ones. A trial appends no entry.
 
 A node is ready if its last trial has passed in time, and the present one is not late. The time suffices for
 an election, during which commands wait and do not fail. A node that refuses all commands anyway, or that

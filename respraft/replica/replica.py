@@ -126,6 +126,8 @@ class Replica:
         self._core = core
         # `Forwarding` tells the core which nodes need to know of a commit.
         core.reports_commits_at_once = False
+        core.vouches = True
+        core.silence.is_on = config.automatic_timers
         self._machine = machine
         self._now_ms = 0.0  # Monotonic.
         self._messages: list[Outgoing] = []
@@ -264,8 +266,6 @@ class Replica:
             self._look_tick = core.ticks + LOOK_TICKS
             self._look_at_health()
         self.leading.refresh()  # The tick may have ended this node's leadership.
-        core.vouches = self.compat.followers_commit
-        core.silence.is_on = self._config.automatic_timers and self.compat.detects_silence
         self._proposer.window.distance_ms = self._barrier.window.distance_ms = core.distance_ms
         self.leading.append_time(self._now_ms)
         if core.takes_proposals and not self.gate.is_closed and self._closed() is None:
@@ -438,7 +438,7 @@ class Replica:
         elif isinstance(message, HealthReport):
             self.health.on_report(message)
             self.snapshots.retention.on_report(message)
-            self.lag.note(sender, message.log_index or 0)
+            self.lag.note(sender, message.log_index)
         elif isinstance(message, SuspectReport):
             self.suspects.on_report(message, self._now_ms)
         else:
@@ -490,8 +490,7 @@ class Replica:
     def link_up(self, peer: PeerIdentity) -> None:
         """Note that this node is connected to `peer`."""
         self.membership.link_up(peer)
-        reports = at_level(peer.level).reports_health
-        self.snapshots.retention.link_changed(peer.node_id, is_up=True, reports=reports)
+        self.snapshots.retention.link_changed(peer.node_id, is_up=True)
         self.suspects.link_up()
         self._proposer.link_restored(peer.node_id)
         self._barrier.link_restored(peer.node_id)

@@ -67,7 +67,6 @@ class _Member:
         self.has = has  # The last committed entry that it has. Its reports may lag behind that.
         self.gets: Index = 0  # The snapshot of which it had a part at its last report.
         self.is_linked = False
-        self.is_unknown = False  # It is linked and seems well, but its release does not say what it has.
         self.has_partial = False  # A snapshot of any node is incomplete there.
         self.is_receiving = False  # And it makes progress.
         self.sent: Index = 0  # The snapshot that this node sends it; 0: none.
@@ -85,19 +84,18 @@ class Retention:
         self._archive_is_lost = False  # And it has made no progress since.
         self._base = base
 
-    def link_changed(self, peer: NodeId, *, is_up: bool, reports: bool = True) -> None:
-        """Note that a link has come up or has ended. `reports`: the peer's release sends health reports."""
+    def link_changed(self, peer: NodeId, *, is_up: bool) -> None:
+        """Note that a link has come up or has ended."""
         member = self._member(peer)
-        member.is_linked, member.is_unknown = is_up, not reports
+        member.is_linked = is_up
         member.has_partial = member.is_receiving = False
 
     def on_report(self, report: HealthReport) -> None:
         """Note what a peer has."""
         member = self._member(report.sender)
-        member.is_linked, member.is_unknown = True, report.log_index is None and report.ready
+        member.is_linked = True
         member.has_partial, member.is_receiving = report.snapshot_index > 0, report.is_receiving
-        if report.log_index is not None:
-            member.has, member.gets = max(member.has, report.log_index), report.snapshot_index
+        member.has, member.gets = max(member.has, report.log_index), report.snapshot_index
 
     def log_replaced(self, base: Index) -> None:
         """Note that this node has installed a snapshot. It was cut off, so its reports may be old."""
@@ -174,9 +172,6 @@ class Retention:
             if base <= last < index:
                 self._lose(peer, last, reason)
         self._base = index = max(base, index)
-        for member in self._members.values():
-            if member.is_unknown:
-                member.has = max(member.has, index)  # The margin is for it.
         return index
 
     def _need(
@@ -197,7 +192,7 @@ class Retention:
             member.catch_up_index = member.catch_up_bytes = 0
         if matched is not None or (member.catch_up_index and member.is_linked and last >= self._base):
             return last, self._refusal(log, last, self._lag_bytes() + member.catch_up_bytes)
-        if for_absent and not member.is_unknown and (member.is_linked or last >= self._base):
+        if for_absent and (member.is_linked or last >= self._base):
             # A linked member that lacks the base will soon name a snapshot, which is later than the base.
             return last, self._refusal_for_absent(log, max(last, self._base))
         return log.index, ""

@@ -98,7 +98,7 @@ class RocksLog(LogStore):
         self._written_bytes = 0
 
     def allow_payload_files(self, bytes_min: int = PAYLOAD_BYTES_MIN) -> None:
-        """Write large payloads to files of their own. Any thread may call this."""
+        """Write large payloads to files of their own, as a running node does. Any thread may call this."""
         self._filed_bytes_min = bytes_min
 
     # Writing: on one thread

@@ -210,6 +210,7 @@ class RocksStateStore(StateStore):
             raise _damaged(damage)
 
     def allow_blob_files(self) -> None:
+        """Write large values to blob files from now on (`state_blobs.py`), as a running node does."""
         self._allows_blobs = True
 
     def _want_blobs(self) -> None:

@@ -137,10 +137,6 @@ class StateStore(Protocol):
         """Note that the node is idle, so that freeing the space of such rows need not spare the processor."""
         return
 
-    def allow_blob_files(self) -> None:
-        """Let large values go to blob files (`state_blobs.py`). Offline tools do not call this."""
-        return
-
     def flush(self) -> None:
         """Make all earlier writes durable. Any thread may call this method."""
         ...

@@ -146,9 +146,6 @@ class ThreadedStateStore(StateStore):
     def reclaim_soon(self) -> None:
         self._store.reclaim_soon()
 
-    def allow_blob_files(self) -> None:
-        self._store.allow_blob_files()
-
     def flush(self) -> None:
         self._submit(self._store.flush).result()
 

@@ -82,6 +82,7 @@ SANS_IO: Final = ("raft", "replica", "resp", "sharding")
 SANS_IO_MODULES: Final = (  # The simulator runs them.
     "node/driver.py",
     "proxy/histories.py",
+    "server/connections/ending.py",
     "bootstrap/decision.py",
     "bootstrap/facts.py",
 )
@@ -225,7 +226,6 @@ SHORT_TASKS: Final = {
     "node/snapshots.py": "one snapshot",
     "peer/dialer.py": "one dial",
     "peer/snapshot_network.py": "one snapshot",
-    "server/pubsub/older_history.py": "one fetch, whose result a job takes",
     "services/backups/schedule.py": "its job awaits it",
     "services/backups/source.py": "one snapshot",
     "services/saving/dumps.py": "one save",
@@ -264,13 +264,9 @@ def test_no_error_of_a_file_system_is_taken_for_a_missing_file() -> None:
     assert asking == set(ASK_FOR_PRESENCE), "use the functions of presence.py"
 
 
-def test_the_logger_names_of_earlier_releases_stay() -> None:
-    released = (
-        "acl audit backup cli clients commands dns effects findings http keyspace library long machine node "
-        "peer proxy raft replica scripts server shard storage tls watchdog worker"
-    )
+def test_the_logger_name_of_the_manual_stays() -> None:
     source = "".join(path.read_text(encoding="utf-8") for path in MODULES)
-    assert set(released.split()) <= set(re.findall(r'getLogger\("respraft\.(\w+)"\)', source))
+    assert 'getLogger("respraft.audit")' in source
     assert "getLogger(__name__)" not in source, "a move of that file would rename its logger"
 
 

@@ -44,7 +44,7 @@ class Blame(msgspec.Struct, array_like=True, frozen=True):
     """The search index of the upkeep. Empty: it is expiry."""
     key: Annotated[bytes, Meta(max_length=NAME_LENGTH_MAX)] = b""
     keys: Annotated[tuple[Count, ...], Meta(max_length=KEYS_MAX)] = ()
-    """Digests of the keys of the command. Empty: they are unknown. Releases before 0.6.0 ignore them."""
+    """Digests of the keys of the command. Empty: they are unknown."""
     is_fatal: bool = False
     """The workers have taken their node along."""
 

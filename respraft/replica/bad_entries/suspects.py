@@ -307,15 +307,9 @@ class Suspects:
         wait = self._wait
         if wait is None or self._failed != wait.entry.index:
             return False
-        leader = self._linked.get(self._core.leader)
-        if self._can_rule:
-            counts = self._stage(wait) is Stage.KEPT
-        else:  # An earlier release would have stopped in the entry.
-            is_past = leader is not None and not at_level(leader.level).drops_bad_entries
-            counts = is_past or self._judge.is_finished(self._failed)
-        return counts and wait.workers.give_up(
-            has_peers=leader is not None or len(self._core.quorum.voters) > 1
-        )
+        counts = self._stage(wait) is Stage.KEPT if self._can_rule else self._judge.is_finished(self._failed)
+        has_peers = self._core.leader in self._linked or len(self._core.quorum.voters) > 1
+        return counts and wait.workers.give_up(has_peers=has_peers)
 
     def take_answers(self) -> list[Answer]:
         """Return the answers to `ask` since the last call."""
@@ -457,9 +451,8 @@ class Suspects:
         if report not in self._judge.reports_for(mark.index) or now_ms - self._reported_ms >= REPORT_MS:
             self._reported_ms = now_ms
             self._judge.hear(report, now_ms)
-            for peer in self._linked.values():
-                if at_level(peer.level).drops_bad_entries:
-                    self._send(peer.node_id, report)
+            for peer in self._linked:
+                self._send(peer, report)
 
     @property
     def _can_rule(self) -> bool:

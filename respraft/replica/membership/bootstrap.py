@@ -204,13 +204,13 @@ CLAIMED: Final = (
     "repair --rejoin --contact ADDRESS` on each node without data, or stop that cluster"
 )
 WAS_REMOVED: Final = "was removed from this cluster"
-"""`respraft status` knows a removed node by these words, also one of an earlier release."""
+"""`respraft status` knows a removed node by these words."""
 _REMOVED: Final = (
     f"node id {{}} {WAS_REMOVED}, and its id cannot be used again. Stop this node. To use its "
     "machine in the cluster again, delete the data directory and let the node join under a new id"
 )
 OF_OTHER_CLUSTER: Final = "belongs to another cluster with the same name"
-"""A refused node knows this objection by these words, also from an earlier release."""
+"""A refused node knows this objection by these words, which never change."""
 _OTHER_CLUSTER: Final = (
     f"node id {{}} {OF_OTHER_CLUSTER} (cluster.id), or to the one that this cluster "
     "was recovered from. Check its addresses, and which cluster has the data that you want. To become a "

@@ -75,7 +75,7 @@ class SetMembers(msgspec.Struct, tag=5, array_like=True, frozen=True):
 
 
 class DemoteMember(msgspec.Struct, tag=6, array_like=True, frozen=True):
-    """Make a voter a learner. Only for a leader with `Compat.demotes`."""
+    """Make a voter a learner."""
 
     id: NodeId
 

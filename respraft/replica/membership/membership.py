@@ -23,7 +23,6 @@ import logging
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from respraft.compat import at_level
 from respraft.config import Config
 from respraft.raft.configuration import Configuration, Member
 from respraft.raft.membership import ChangeRefused
@@ -473,11 +472,7 @@ class Membership:
         if not self._asker.asked:
             return
         core = self._core
-        peer = self.linked.get(core.leader)
-        demotes = core.role is Role.LEADER if peer is None else at_level(peer.level).demotes
-        if peer is not None and not demotes:
-            self._answers += self._asker.refuse_demotions(core.leader)
-        for token, action in self._asker.due(core.leader, core.term, now_ms, demotes=demotes):
+        for token, action in self._asker.due(core.leader, core.term, now_ms):
             request = AdminRequest(self._node_id, core.term, token, action)
             if core.role is Role.LEADER:
                 self.on_request(request, now_ms)

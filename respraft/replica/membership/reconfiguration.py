@@ -130,28 +130,12 @@ class Asker:
         self.asked[self._number] = _Asked(client, action, now_ms, now_ms + timeout_ms)
         return None
 
-    def refuse_demotions(self, leader: NodeId) -> list[Answer]:
-        """Refuse the demotions that no leader has got yet, because this one cannot decode them."""
-        text = (
-            f"the leader, node {leader}, runs a release that cannot demote. Upgrade it, or transfer "
-            "leadership to an upgraded voter. Nothing was changed"
-        )
-        return [
-            _answer(self.asked.pop(number), ChangeDone(NOBODY, ChangeRefused.__name__, text))
-            for number, asked in list(self.asked.items())
-            if isinstance(asked.action, DemoteMember) and asked.target[0] == NOBODY
-        ]
-
-    def due(
-        self, leader: NodeId, term: Term, now_ms: float, *, demotes: bool = True
-    ) -> list[tuple[tuple[int, int], Action]]:
-        """Return the actions to send to the leader now, each with its token. See `Compat.demotes`."""
+    def due(self, leader: NodeId, term: Term, now_ms: float) -> list[tuple[tuple[int, int], Action]]:
+        """Return the actions to send to the leader now, each with its token."""
         if leader == NOBODY:
             return []
         due = []
         for number, asked in self.asked.items():
-            if not demotes and isinstance(asked.action, DemoteMember):
-                continue
             if asked.target != (leader, term):
                 asked.index = 0  # The new leader may not have what the last one has accepted.
             elif asked.index or now_ms - asked.sent_ms < self._resend_ms:

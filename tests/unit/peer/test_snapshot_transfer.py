@@ -50,7 +50,7 @@ class Files:
         return bytes(self.contents[name][offset : offset + size])
 
     def offer(self) -> Offer:
-        return Offer(1, 77, 3, 500, [(name, len(data)) for name, data in self.contents.items()], vouches=True)
+        return Offer(1, 77, 3, 500, [(name, len(data)) for name, data in self.contents.items()])
 
 
 def some_files(seed: int = 0) -> Files:
@@ -292,7 +292,7 @@ def test_nothing_is_kept_for_a_sender_that_cannot_vouch() -> None:
 
 def test_comparisons_wait_neither_for_the_data_rate_nor_for_acknowledgements() -> None:
     size = 2 * BLOCKS_AHEAD * BLOCK_BYTES
-    offer = Offer(1, 7, 3, 5, [("new", 1), ("kept", size)], vouches=True)
+    offer = Offer(1, 7, 3, 5, [("new", 1), ("kept", size)])
     sender = SnapshotSender(offer, chunk_bytes=CHUNK, bytes_per_second=1)
     receiver = SnapshotReceiver(2, offer, {"kept": size})
     sender.on_message(receiver.accept())
@@ -320,7 +320,7 @@ def test_a_sender_refuses_other_blocks_than_the_next_ones(have: Have) -> None:
 
 @pytest.mark.parametrize("vouch", [Vouch(1, 0, b"another"), Vouch(1, 5, b"digest")])
 def test_a_receiver_refuses_a_vouch_for_another_block(vouch: Vouch) -> None:
-    receiver = SnapshotReceiver(2, Offer(1, 7, 3, 5, [("a", 10)], vouches=True), {"a": 10}, 5)
+    receiver = SnapshotReceiver(2, Offer(1, 7, 3, 5, [("a", 10)]), {"a": 10}, 5)
     receiver.accept()
     while receiver.next_block():
         receiver.have(b"digest")

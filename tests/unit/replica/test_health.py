@@ -8,7 +8,6 @@ from respraft.raft.ready import Role, TransferRefused
 from respraft.replica import resignation
 from respraft.replica.answer import Refusal
 from respraft.replica.health import BEHIND_ENTRIES, LOG, RECOVERY_MS, SILENT, STALL_MS, STATE
-from respraft.replica.message import HealthReport
 from respraft.resp.replies import OK
 from tests.unit.replica.cluster import Cluster, Node
 
@@ -187,16 +186,6 @@ def test_a_node_whose_reports_end_is_silent() -> None:
     node.up = True
     cluster.advance(300)
     assert leader.replica.health.problem_of(node.id) == ""
-
-
-def test_older_releases_get_no_reports_and_can_take_over() -> None:
-    cluster = Cluster(level=2)
-    cluster.lose = lambda sent: isinstance(sent.message, HealthReport)
-    old = cluster.leader()
-    hang(old)
-    cluster.advance(NOTICED_MS)
-    assert cluster.leader() is not old
-    assert not cluster.lost
 
 
 @pytest.mark.slow

@@ -9,7 +9,7 @@ import pytest
 from respraft.config import TICK_MS, Config
 from respraft.raft.message import AppendRequest, AppendResponse, NodeId, ReadIndexResponse
 from respraft.replica.bundle import Bundle
-from respraft.replica.message import ForwardRefusal, ForwardRequest
+from respraft.replica.message import ForwardRequest
 from respraft.replica.readiness import TRIAL_INTERVAL_MS
 from respraft.resp.replies import OK
 from tests.unit.replica.cluster import Cluster, Node, Sent
@@ -180,26 +180,6 @@ def test_a_trial_makes_no_node_send_a_batch_twice() -> None:
         cluster.advance(TICK_MS)
     assert node.replica.counters.forwards_sent - before == 2 * TRIAL_INTERVAL_MS // TICK_MS
     assert node.replica.counters.forwards_refused == 0
-
-
-def test_a_leader_that_ignores_the_padding_answers_a_trial() -> None:
-    """Releases before 0.4.0 do."""
-    cluster = ready_cluster()
-    answers = []
-
-    def strip(sent: Sent) -> bool:
-        message = sent.message
-        if isinstance(message, ForwardRefusal):
-            answers.append(message)
-        if not isinstance(message, ForwardRequest) or not message.padding:
-            return False
-        bare = msgspec.structs.replace(message, padding=b"")
-        cluster.wire.append(Sent(sent.to, sent.sender, sent.incarnation, bare))
-        return True
-
-    cluster.lose = strip
-    stays(cluster, 5000, lambda: all(map(is_ready, cluster.live())))
-    assert answers and not any(answer.padding for answer in answers)
 
 
 def test_a_read_does_not_wait_for_the_lost_barrier_of_a_trial() -> None:

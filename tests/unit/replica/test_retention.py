@@ -3,7 +3,7 @@
 import pytest
 
 from respraft.config import ConfigError, RaftConfig
-from respraft.node.retention_log import RetentionLog
+from respraft.node.retention_log import log_loss
 from respraft.raft.message import KIND_NORMAL, Entry
 from respraft.replica import retention
 from respraft.replica.compaction import ENTRY_BYTES, Compaction
@@ -107,17 +107,6 @@ def test_a_node_that_has_installed_a_snapshot_does_not_trust_its_old_reports():
     assert node.write(100) == 100
 
 
-def test_a_member_of_an_older_release_holds_the_log_only_while_it_is_away_or_not_ready():
-    node = Node(100)
-    node.hear(None)
-    assert node.write(500) == 0
-    assert node.lose_link().write(500) == 500
-    node.hear(None, ready=False)
-    assert node.write(500) == 1000
-    node.hear(None)
-    assert node.write(0) == 0
-
-
 @pytest.mark.parametrize("leads", [True, False])
 def test_all_that_is_written_during_a_snapshot_stays_until_the_member_has_caught_up(leads):
     node = Node(0.5)
@@ -187,19 +176,10 @@ def test_one_warning_for_each_outage_says_why_the_log_is_not_kept_for_the_archiv
     for archived in (0, 0, 0, 1, 0):
         node.write(20, archive=[node.base + archived])
         for loss in node.retention.take_losses():
-            RetentionLog(node.config).lost(loss)
+            log_loss(loss)
     assert [each.partition("the archive lacks, because ")[2] for each in caplog.messages] == [
         retention.ABOVE_MAX
     ] * 2
-
-
-def test_old_defaults_get_one_warning_when_the_data_has_outgrown_them(caplog):
-    old = RetentionLog(RaftConfig(keep_bytes=8 << 20, keep_entries=10_000, keep_bytes_max=1 << 30))
-    for size, keys in ((MB, []), (200 * MB, ["bytes", "entries"]), (5 * GB, ["bytes_max"]), (9 * GB, [])):
-        caplog.clear()
-        old.check_settings(Disk(size))
-        RetentionLog(RaftConfig()).check_settings(Disk(size))
-        assert [each.split()[0] for each in caplog.messages] == [f"raft.keep_{key}" for key in keys]
 
 
 def test_a_limit_of_zero_is_refused_with_the_automatic_value():

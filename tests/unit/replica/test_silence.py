@@ -73,16 +73,12 @@ def test_the_follower_with_the_longer_log_wins_as_quickly(seed):
     assert cluster.leader() is ahead
 
 
-@pytest.mark.parametrize("options", [{"level": 6}, {"fixed": (1, 2, 3)}, {"fixed": (1,)}, {"fixed": (2, 3)}])
-def test_an_older_level_and_timers_that_are_set_keep_the_election_timeout(options):
+@pytest.mark.parametrize("options", [{"fixed": (1, 2, 3)}, {"fixed": (1,)}, {"fixed": (2, 3)}])
+def test_timers_that_are_set_keep_the_election_timeout(options):
     cluster = Servers(**options)
     assert cluster.leader_id() == 1
     assert cluster.stall(390) == 0
     assert cluster.failover_ms() >= 400
-
-
-def test_reaching_the_level_causes_no_election():
-    assert Servers().leader().core.term == Servers(level=1).leader().core.term
 
 
 def test_a_follower_that_is_cut_off_soon_knows_no_leader_and_disturbs_nobody():

@@ -218,17 +218,16 @@ def test_a_new_member_that_gets_the_log_entry_by_entry_does_not_run_a_dropped_on
     cluster.assert_all_have(None)
 
 
-def test_below_level_5_nodes_wait_and_send_nothing_new():
+def test_below_level_5_nodes_wait_for_their_workers():
     cluster = Struck(level=4)
-    cluster.lose = lambda sent: isinstance(sent.message, SuspectReport)
     cluster.end_in_entry(1, 2, 3)
     cluster.hang(1, 2, 3)
-    assert cluster.suspect(1).has_failed and not cluster.lost
+    assert cluster.suspect(1).has_failed
     cluster.become(TaskState.DONE, 1, 2, 3)
     cluster.assert_all_have(b"1")
 
 
-def test_below_level_5_a_failing_node_copies_the_state_of_an_earlier_release():
+def test_below_level_5_a_failing_node_copies_the_state_of_one_that_has_finished():
     cluster = Struck(level=4)
     cluster.end_in_entry(2)
     cluster.hang(2)

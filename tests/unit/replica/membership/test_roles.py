@@ -6,7 +6,7 @@ from respraft.compat import FEATURE_LEVEL
 from respraft.raft.configuration import Configuration, Member
 from respraft.raft.message import NOBODY, AppendResponse
 from respraft.replica.membership.conf_change import AddMember, DemoteMember, PromoteMember, wanted_members
-from respraft.replica.membership.reconfiguration import Asker, ChangeDone
+from respraft.replica.membership.reconfiguration import ChangeDone
 from tests.unit.replica.cluster import Cluster
 from tests.unit.replica.membership.test_membership import applied, change, member
 
@@ -81,10 +81,3 @@ def test_a_learner_that_has_just_fallen_silent_is_not_promoted():
     cluster.advance(200)
     cluster.lose = lambda sent: sent.sender == 4
     assert change(cluster, 1, PromoteMember(4)).code == "NotCaughtUp"
-
-
-def test_a_demotion_that_one_leader_has_got_is_neither_sent_to_an_older_one_nor_refused():
-    asker = Asker(1, park_ms=1000, resend_ms=100)
-    asker.ask(object(), DemoteMember(1), 0, 1000)
-    assert asker.due(1, 5, 0)
-    assert asker.refuse_demotions(2) == asker.due(2, 6, 500, demotes=False) == []

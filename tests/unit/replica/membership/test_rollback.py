@@ -2,11 +2,10 @@
 
 from collections.abc import Callable
 
-import msgspec
 import pytest
 
 from respraft.config import RaftConfig
-from respraft.raft.message import AppendRequest, HeartbeatResponse
+from respraft.raft.message import AppendRequest
 from respraft.raft.ready import Role
 from respraft.replica.message import ForwardRequest
 from tests.unit.replica.cluster import Cluster, Node, Sent
@@ -142,7 +141,7 @@ def test_it_does_not_elect_that_leader_without_the_write() -> None:
     assert cluster.ask(victim.id, "GET key") == [b"acknowledged"]
 
 
-def test_under_a_leader_of_an_older_release_it_waits_for_the_next_one() -> None:
+def test_if_the_leader_does_not_hear_of_the_loss_it_waits_for_the_next_one() -> None:
     cluster, leader, victim, behind = with_lost_write()
     cluster.crash(leader.id)
     cluster.restart(leader.id)
@@ -150,18 +149,6 @@ def test_under_a_leader_of_an_older_release_it_waits_for_the_next_one() -> None:
     cluster.restart(behind.id)
     cluster.until(lambda: victim.core.rollback is None)
     assert cluster.ask(victim.id, "GET key") == [b"acknowledged"]
-
-
-def test_an_older_release_reads_the_answer_that_tells_of_the_loss() -> None:
-    class Older(msgspec.Struct, tag=8, array_like=True):
-        sender: int
-        term: int
-        round: int
-        wall_ms: int
-
-    encode = msgspec.msgpack.encode
-    assert msgspec.msgpack.decode(encode(HeartbeatResponse(1, 2, 3, 4, 5)), type=Older) == Older(1, 2, 3, 4)
-    assert msgspec.msgpack.decode(encode(Older(1, 2, 3, 4)), type=HeartbeatResponse).lost_index == 0
 
 
 def test_a_node_that_a_peer_refuses_as_an_older_copy_never_votes_again() -> None:
