@@ -14,6 +14,7 @@ from typing import Any, Final
 import pytest
 import redis
 
+from respraft.compat import OLDEST_LIVE_RELEASE
 from tests.integration.cluster import PATIENT, REPOSITORY, SECRET, Cluster
 
 FIRST: Final = "e3e9476"
@@ -30,6 +31,9 @@ COMMITS: Final = {
     "0.8.0": "06fef994",
 }
 """The commits of the other releases."""
+
+PREVIOUS: Final = OLDEST_LIVE_RELEASE
+"""The release before this one. No other one runs beside it."""
 
 _READS: Final = {
     b"string": "GET",
@@ -105,11 +109,14 @@ def contents(cluster: Cluster, node_id: int = 1, databases: int = 16) -> dict[st
     found = {}
     for database in range(databases):
         with plain_client(cluster, node_id, database) as client:
-            for key in sorted(client.keys()):
-                kind = client.type(key)
-                if kind != b"none":
-                    value = brief(_value(client, key, kind))
-                    found[f"{database} {key!r}"] = [kind.decode(), client.pexpiretime(key), value]
+            keys = sorted(client.keys())
+            kinds = _ask_all(client, [("TYPE", key) for key in keys])
+            typed = {key: kind for key, kind in zip(keys, kinds, strict=True) if kind != b"none"}
+            values = _ask_all(client, [_read_of(key, kind) for key, kind in typed.items()])
+            times = _ask_all(client, [("PEXPIRETIME", key) for key in typed])
+            for (key, kind), value, time_ms in zip(typed.items(), values, times, strict=True):
+                whole = _completed(client, key, kind, value)
+                found[f"{database} {key!r}"] = [kind.decode(), time_ms, brief(whole)]
     return found
 
 
@@ -121,10 +128,21 @@ def brief(value: object) -> str:
     return f"{text[:30]}... {len(text)} {hashlib.sha256(text.encode()).hexdigest()[:20]}"
 
 
-def _value(client: redis.Redis, key: bytes, kind: bytes) -> Any:
+def _ask_all(client: redis.Redis, commands: list[tuple[Any, ...]]) -> list[Any]:
+    with client.pipeline(transaction=False) as pipeline:
+        for words in commands:
+            pipeline.execute_command(*words)
+        return list(pipeline.execute())
+
+
+def _read_of(key: bytes, kind: bytes) -> tuple[Any, ...]:
     name, *words = _READS[kind].split()
+    return name, key, *words
+
+
+def _completed(client: redis.Redis, key: bytes, kind: bytes, value: Any) -> Any:
+    """Return the reply to `_read_of` in a fixed order, with what that command does not show."""
     ask = client.execute_command
-    value = ask(name, key, *words)
     if kind == b"set":
         return sorted(value)
     if kind == b"hash":
