@@ -31,7 +31,6 @@ spec:
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  # Pods of releases before 0.4.0 read a ConfigMap with another name, and would not start with this one.
   name: respraft-settings
 data:
   # ID becomes the ordinal of the pod plus 1. It counts only for the three founders in `members`, until they lose

@@ -12,7 +12,7 @@ groups: 0
 
 # cluster.feature_level_max: keeps an upgraded cluster at this level until `respraft member confirm-upgrade`. 0: no limit.
 featureLevelMax: 0
-# Empty: /readyz, or /servez with groups. Release 0.4.0 has only /readyz.
+# Empty: /readyz, or /servez with groups.
 readinessPath: ""
 
 # The volume of each pod: three times its data (docs/production.md#sizing). Kubernetes refuses to change these values later.

@@ -4,6 +4,7 @@ import fcntl
 import hashlib
 import io
 import os
+import re
 import subprocess
 import tempfile
 import zipfile
@@ -16,6 +17,7 @@ import redis
 
 from respraft.compat import OLDEST_LIVE_RELEASE
 from tests.integration.cluster import PATIENT, REPOSITORY, SECRET, Cluster
+from tests.integration.eventually import eventually
 
 FIRST: Final = "e3e9476"
 """The commit of the first release, which has no version of its own."""
@@ -35,6 +37,9 @@ COMMITS: Final = {
 PREVIOUS: Final = OLDEST_LIVE_RELEASE
 """The release before this one. No other one runs beside it."""
 
+COMPARING: Final = {"storage": {"compare_interval_s": 1}}
+"""The settings for `assert_same_rows`."""
+
 _READS: Final = {
     b"string": "GET",
     b"hash": "HGETALL",
@@ -50,6 +55,11 @@ def upgrade_from(release: str, *values: object) -> Any:
     """Return the parameters of a live upgrade. One from before 0.8.0 runs in the stage `release`."""
     is_old = tuple(map(int, release.split("."))) < (0, 8, 0)
     return pytest.param(release, *values, marks=[pytest.mark.release] if is_old else [])
+
+
+def previous_code(directory: Path, parts: tuple[str, ...] = ("respraft", "conf")) -> Path:
+    """Return `code_of` the release before this one."""
+    return code_of(COMMITS[PREVIOUS], directory, parts)
 
 
 def code_of(commit: str, directory: Path, parts: tuple[str, ...] = ("respraft", "conf")) -> Path:
@@ -118,6 +128,22 @@ def contents(cluster: Cluster, node_id: int = 1, databases: int = 16) -> dict[st
                 whole = _completed(client, key, kind, value)
                 found[f"{database} {key!r}"] = [kind.decode(), time_ms, brief(whole)]
     return found
+
+
+def assert_same_rows(cluster: Cluster) -> None:
+    """Wait until each node has compared its rows with the others' once more. None may ever have differed."""
+
+    def count(node_id: int) -> float:
+        page = cluster.http(node_id, "/metrics")[1]
+        outcomes = dict(
+            re.findall(r'^respraft_state_comparisons_total{outcome="(\w+)"} (\S+)', page, re.MULTILINE)
+        )
+        same = float(outcomes.pop("same", 0))
+        assert not any(map(float, outcomes.values())), f"node {node_id}: {outcomes}"
+        return same
+
+    before = {node_id: count(node_id) for node_id in cluster.nodes}
+    eventually(lambda: all(count(node_id) > before[node_id] for node_id in cluster.nodes))
 
 
 def brief(value: object) -> str:

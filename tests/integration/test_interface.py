@@ -1,4 +1,4 @@
-"""A program that was written against a release keeps working: all that the release has offered is here."""
+"""A program that was written against the release before keeps working: all that it has offered is here."""
 
 import ast
 import json
@@ -11,7 +11,6 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final
 
-import pytest
 import redis
 
 from tests.fixtures.make import FIXTURES
@@ -20,13 +19,9 @@ from tests.integration.cluster import PATIENT, REPOSITORY, Cluster
 from tests.integration.commands import address
 from tests.integration.eventually import eventually
 from tests.integration.ports import LOOPBACK, free_base
-from tests.integration.releases import COMMITS, code_of, upgrade_from
+from tests.integration.releases import previous_code
 
 ROUTES: Final = ("/", "/status.json", "/login", "/metrics", "/livez", "/readyz", "/servez")
-
-every_release = pytest.mark.parametrize(
-    "release", [upgrade_from(each) for each in COMMITS if each >= "0.3.0"]
-)
 
 
 def declared(code: Path) -> set[str]:
@@ -66,7 +61,6 @@ def served(code: Path, directory: Path) -> set[str]:
             found.update(fields("CONFIG", client.config_get()), fields("INFO", client.info()))
         found.update(fields("RAFT.STATUS", cluster.status(leader)))
         found.update(f"GET {route} {cluster.http(leader, route)[0]}" for route in ROUTES)
-        found.discard("GET /servez 404")  # Releases before 0.5.0 lack it.
         found.update(fields("status.json", json.loads(cluster.http(leader, "/status.json")[1])))
         for words in (["member", "list"], ["bigkeys"]):
             printed = run_respraft(code, *words, address(cluster, leader), "--json")
@@ -78,37 +72,20 @@ def served(code: Path, directory: Path) -> set[str]:
     return found
 
 
-@pytest.fixture(scope="module")
-def declared_now() -> set[str]:
-    return declared(REPOSITORY)
-
-
-@pytest.fixture(scope="module")
-def served_now(tmp_path_factory: pytest.TempPathFactory) -> set[str]:
-    return served(REPOSITORY, tmp_path_factory.mktemp("present"))
-
-
-@every_release
-def test_the_flags_settings_library_and_alerts_of_a_release_exist(
-    release: str, declared_now: set[str], tmp_path: Path
-) -> None:
-    old = declared(code_of(COMMITS[release], tmp_path))
+def test_the_flags_settings_library_and_alerts_of_the_release_before_exist(tmp_path: Path) -> None:
+    old, present = declared(previous_code(tmp_path)), declared(REPOSITORY)
     assert {"respraft server --node-id VALUE", "respraft.Node.write", "alert: RespraftNoLeader"} <= old
-    assert sorted(line for line in old - declared_now if not needs_less(line, declared_now)) == []
+    assert sorted(line for line in old - present if not needs_less(line, present)) == []
 
 
-@every_release
-def test_the_commands_routes_metrics_and_fields_of_a_release_exist(
-    release: str, served_now: set[str], tmp_path: Path
-) -> None:
-    old = served(code_of(COMMITS[release], tmp_path), tmp_path / "old")
+def test_the_commands_routes_metrics_and_fields_of_the_release_before_exist(tmp_path: Path) -> None:
+    old = served(previous_code(tmp_path), tmp_path / "old")
     assert {"GET /readyz 200", "INFO.redis_version", "respraft_peer_connected by peer"} <= old
-    assert sorted(old - served_now) == []
+    assert sorted(old - served(REPOSITORY, tmp_path / "present")) == []
 
 
-@every_release
-def test_the_examples_of_a_release_run(release: str, tmp_path: Path) -> None:
-    home = code_of(COMMITS[release], tmp_path, ("examples",))
+def test_the_examples_of_the_release_before_run(tmp_path: Path) -> None:
+    home = previous_code(tmp_path, ("examples",))
     environment = {**os.environ, "PYTHONPATH": f"{home}:{REPOSITORY}"}
     counter_port, board_port = free_base(range(4)), free_base([0, 1, 2, 100, 101, 102])
 

@@ -1,4 +1,4 @@
-"""A sharded cluster of an earlier release is upgraded under load, in the middle of a rebalance."""
+"""A sharded cluster of the release before is upgraded under load, in the middle of a rebalance."""
 
 from collections import Counter
 from contextlib import suppress
@@ -14,7 +14,7 @@ from tests.integration.cluster import PATIENT, REPOSITORY, Cluster
 from tests.integration.eventually import eventually
 from tests.integration.groups import Sharded
 from tests.integration.ports import LOOPBACK
-from tests.integration.releases import COMMITS, code_of, upgrade_from
+from tests.integration.releases import previous_code
 from tests.integration.test_resharding import working
 
 KEYS = 50
@@ -23,8 +23,7 @@ PLAN = Plan(tuple(SlotRange(first, first + 127, 2) for first in range(0, SLOTS, 
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("release", [*map(upgrade_from, ["0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0"])])
-def test_groups_are_upgraded_while_clients_write_and_slots_move(tmp_path, release):
+def test_groups_are_upgraded_while_clients_write_and_slots_move(tmp_path):
     def server(number, node_id):
         return Server(host=LOOPBACK, port=groups.port(number, node_id))
 
@@ -63,7 +62,7 @@ def test_groups_are_upgraded_while_clients_write_and_slots_move(tmp_path, releas
         groups[number].nodes[node_id].code = REPOSITORY
         groups[number].start(node_id)
 
-    old, counts = code_of(COMMITS[release], tmp_path), Counter()
+    old, counts = previous_code(tmp_path), Counter()
     with Sharded(tmp_path, nodes=1) as groups:
         groups.groups[1] = Cluster(tmp_path / "two", nodes=2, settings=PATIENT)
         for node in (*groups[1].nodes.values(), groups[2].nodes[1]):

@@ -4,7 +4,6 @@
 """
 
 import json
-import re
 import shutil
 import signal
 from pathlib import Path
@@ -21,9 +20,16 @@ from tests.integration.cluster import REPOSITORY, Cluster, ClusterFactory
 from tests.integration.commands import address, done, in_process
 from tests.integration.defects import plant
 from tests.integration.eventually import eventually
-from tests.integration.releases import COMMITS, FIRST, PREVIOUS, code_of, contents
-
-COMPARING: Final = {"storage": {"compare_interval_s": 1}}
+from tests.integration.releases import (
+    COMMITS,
+    COMPARING,
+    FIRST,
+    PREVIOUS,
+    assert_same_rows,
+    code_of,
+    contents,
+    previous_code,
+)
 
 CRASH_IN_THE_TAIL: Final = """
 import os
@@ -79,17 +85,6 @@ def assert_opens(cluster: Cluster, two: tuple[int, int], expected: dict[str, Any
     assert contents(cluster.start(third), third, databases=1) == expected
     cluster.wait_for_features()
     assert_same_rows(cluster)
-
-
-def assert_same_rows(cluster: Cluster) -> None:
-    """Wait until each node has compared its rows with the others'."""
-
-    def outcomes(node_id: int) -> list[str]:
-        page = cluster.http(node_id, "/metrics")[1]
-        return re.findall(r'respraft_state_comparisons_total{outcome="(\w+)"} [1-9]', page)
-
-    eventually(lambda: all(map(outcomes, cluster.nodes)))
-    assert [*map(outcomes, cluster.nodes)] == [["same"]] * 3
 
 
 def test_each_release_has_an_archive() -> None:
@@ -180,7 +175,7 @@ def files_in(directory: Path) -> dict[Path, bytes]:
 def test_a_cluster_that_is_held_at_an_older_level_keeps_its_way_back_until_it_is_confirmed(
     make_cluster: ClusterFactory, tmp_path: Path
 ) -> None:
-    previous = code_of(COMMITS[PREVIOUS], tmp_path)
+    previous = previous_code(tmp_path)
     cluster = make_cluster(nodes=1, settings={"cluster": {"feature_level_max": LIVE_LEVEL_MIN - 1}})
     node = cluster.nodes[1]
     send(running(cluster, previous).start(), [("SET", "key", "value")])

@@ -12,13 +12,14 @@ from contextlib import suppress
 import pytest
 import redis
 
+from respraft.compat import LIVE_LEVEL_MIN
 from tests.integration.cluster import PATIENT, REPOSITORY, Cluster
 from tests.integration.commands import address
 from tests.integration.eventually import eventually
 from tests.integration.groups import Sharded
 from tests.integration.manual import Console
 from tests.integration.ports import LOOPBACK, free_ports
-from tests.integration.releases import COMMITS, code_of, contents, upgrade_from
+from tests.integration.releases import contents, previous_code
 from tests.integration.test_backup import config, fill
 from tests.integration.test_point_in_time import document, run
 from tests.integration.test_resharding import working
@@ -140,15 +141,8 @@ def test_the_cluster_forms_again_when_all_addresses_change(tmp_path):
             )
 
 
-held_releases = pytest.mark.parametrize(
-    ("release", "level"),
-    [upgrade_from(f"0.{level}.0", str(level)) for level in range(4, 9)],
-)
-
-
 @pytest.mark.slow
-@held_releases
-def test_a_held_upgrade_is_taken_back_repeated_and_confirmed_under_load(tmp_path, release, level):
+def test_a_held_upgrade_is_taken_back_repeated_and_confirmed_under_load(tmp_path):
     def ask(*command):
         for node_id in cluster.nodes:
             with suppress(redis.RedisError), cluster.client(node_id) as client:
@@ -168,8 +162,9 @@ def test_a_held_upgrade_is_taken_back_repeated_and_confirmed_under_load(tmp_path
             cluster.start(node_id)
             eventually(lambda written=written: counts.total() > written + 20)
 
-    old, counts = code_of(COMMITS[release], tmp_path), Counter()
-    held = {3: {"RESPRAFT_CLUSTER_FEATURE_LEVEL_MAX": level}}  # One member is enough, and it need not lead.
+    old, counts = previous_code(tmp_path), Counter()
+    # One member is enough, and it need not lead.
+    held = {3: {"RESPRAFT_CLUSTER_FEATURE_LEVEL_MAX": str(LIVE_LEVEL_MIN)}}
     with Cluster(tmp_path, settings=PATIENT, environments=held) as cluster:
         for node in cluster.nodes.values():
             node.code = old
@@ -180,7 +175,9 @@ def test_a_held_upgrade_is_taken_back_repeated_and_confirmed_under_load(tmp_path
             roll(REPOSITORY, 3)
             with cluster.client(1) as client:
                 fill(client)
-            assert f"held at {level} by node 3" in str(document("status", address(cluster, 1))["notes"])
+            assert f"held at {LIVE_LEVEL_MIN} by node 3" in str(
+                document("status", address(cluster, 1))["notes"]
+            )
             before = {key: value for key, value in contents(cluster).items() if "count:" not in key}
             roll(old, 1, 2, 3)
             roll(REPOSITORY, 1, 2, 3)
@@ -209,17 +206,13 @@ with respraft.Node(Counter(), configuration) as node:
 """
 
 
-@held_releases
-def test_a_node_of_the_library_can_go_back_while_it_holds_the_level(tmp_path, release, level):
+def test_a_node_of_the_library_can_go_back_while_it_holds_the_level(tmp_path):
     def count(code, **options):
         words = [sys.executable, "-c", COUNTING, json.dumps([peer, str(tmp_path / "data"), options])]
         ended = subprocess.run(words, cwd=code, capture_output=True, text=True, check=False)
         return ended.stderr if ended.returncode else int(ended.stdout)
 
-    old, peer = (
-        code_of(COMMITS[release], tmp_path, ("respraft", "examples")),
-        f"{LOOPBACK}:{free_ports(1)[0]}",
-    )
-    held = {"feature_level_max": int(level)}
+    old, peer = previous_code(tmp_path, ("respraft", "examples")), f"{LOOPBACK}:{free_ports(1)[0]}"
+    held = {"feature_level_max": LIVE_LEVEL_MIN}
     assert [count(old), count(REPOSITORY, **held), count(old), count(REPOSITORY)] == [1, 2, 3, 4]
-    assert f"supports levels up to {level}" in count(old)
+    assert f"supports levels up to {LIVE_LEVEL_MIN}" in count(old)

@@ -28,7 +28,7 @@ from tests.fixtures.release import (
 from tests.integration.cluster import REPOSITORY, Cluster
 from tests.integration.commands import refused
 from tests.integration.groups import Sharded
-from tests.integration.releases import COMMITS, FIRST, open_cluster, plain_client
+from tests.integration.releases import COMMITS, FIRST, PREVIOUS, open_cluster, plain_client
 from tests.integration.swapping.instance import REDIS, Instance
 
 MISREADING: Final = ("0.1.0", "0.2.0")
@@ -170,16 +170,6 @@ def test_a_directory_of_the_library_has_its_state(name: str, tmp_path: Path) -> 
 
 
 @pytest.mark.quick
-@pytest.mark.parametrize("name", [FIRST, *RELEASES])
-def test_the_example_configuration_loads(name: str, tmp_path: Path) -> None:
-    file = unpacked(name, tmp_path) / "respraft.toml"
-    removed = {
-        "server.workers": name == FIRST,
-        "cluster.group_wait_ms": "group_wait_ms =" in file.read_text(),
-    }
-    assert [warning.split()[0] for warning in load(file).warnings] == [key for key in removed if removed[key]]
-
-
-def test_a_node_starts_with_a_key_of_the_first_release_and_warns_of_it(tmp_path: Path) -> None:
-    with Cluster(tmp_path, nodes=1, settings={"server": {"workers": 4}}) as cluster:
-        assert "WARNING respraft.cli server.workers is ignored" in cluster.start().log_text(1)
+def test_the_example_configuration_of_the_release_before_loads(tmp_path: Path) -> None:
+    warnings = load(unpacked(PREVIOUS, tmp_path) / "respraft.toml").warnings
+    assert [warning.split()[0] for warning in warnings] == ["cluster.group_wait_ms"]

@@ -11,7 +11,7 @@ import yaml
 from respraft.config.environment import VARIABLES
 from respraft.config.schema import GROUPS_MAX
 from respraft.raft.membership import MEMBERS_MAX
-from tests.integration.releases import COMMITS, code_of
+from tests.integration.releases import previous_code
 from tools.deployment import CHART, rendered
 
 pytestmark = pytest.mark.requires_tool("helm")
@@ -137,11 +137,8 @@ def test_a_bad_value_is_refused_by_its_name(value: str) -> None:
         rendered(value)
 
 
-@pytest.mark.parametrize("release", COMMITS)
-def test_a_released_stateful_set_is_changed_in_place_and_restarts_no_pod(
-    release: str, tmp_path: Path
-) -> None:
-    for path in code_of(COMMITS[release], tmp_path, ("conf",)).glob("conf/kubernetes*.yaml"):
+def test_a_released_stateful_set_is_changed_in_place_and_restarts_no_pod(tmp_path: Path) -> None:
+    for path in previous_code(tmp_path, ("conf",)).glob("conf/kubernetes*.yaml"):
         present = stateful_sets((CHART.parent / path.name).read_text())
         for name, old in stateful_sets(path.read_text()).items():
             assert present[name]["updateStrategy"]["type"] == "OnDelete"

@@ -1,4 +1,4 @@
-"""This version reads what earlier releases have written to disk and sent to other nodes.
+"""This version reads what all releases have written to disk, and what the release before sends to peers.
 
 `tests/fixtures/make.py` has written the fixtures.
 """
@@ -16,6 +16,7 @@ from rocksdict import Options, Rdict
 
 import respraft
 from examples.counter import Counter
+from respraft.compat import OLDEST_LIVE_RELEASE
 from respraft.peer.codec import Codec
 from respraft.peer.snapshot_transfer import CODEC
 from respraft.replica.status import ReplicaMessage
@@ -29,6 +30,7 @@ from tests.fixtures.messages import MESSAGES, SNAPSHOT_MESSAGES, handshake, intr
 RELEASES: Final = sorted(path.name for path in FIXTURES.iterdir() if path.name[0].isdigit())
 
 every_release = pytest.mark.parametrize("release", RELEASES)
+live_releases = pytest.mark.parametrize("release", [OLDEST_LIVE_RELEASE, VERSION])
 
 
 def test_this_version_has_fixtures() -> None:
@@ -68,7 +70,7 @@ def recorded(release: str, kind: str) -> list[bytes]:
     return [bytes.fromhex(line.partition(" ")[2]) for line in lines if line.startswith(f"{kind} ")]
 
 
-@every_release
+@live_releases
 def test_the_messages_between_nodes_keep_their_format(release: str) -> None:
     codec: Codec[ReplicaMessage] = Codec(ReplicaMessage)
     messages = [codec.decode(body) for body in recorded(release, "message")]
@@ -77,7 +79,7 @@ def test_the_messages_between_nodes_keep_their_format(release: str) -> None:
     assert snapshot_messages == list(SNAPSHOT_MESSAGES[: len(snapshot_messages)])
 
 
-@every_release
+@live_releases
 def test_the_handshake_keeps_its_format_on_both_sides(release: str) -> None:
     dialer, acceptor = handshake()
     dialer.start()

@@ -26,7 +26,7 @@ from respraft.version import VERSION
 from tests.integration.cluster import REPOSITORY
 from tests.integration.eventually import eventually
 from tests.integration.ports import free_ports
-from tests.integration.releases import COMMITS
+from tests.integration.releases import COMMITS, PREVIOUS
 from tests.systems import engines
 from tests.systems.compose_project import NODES, PATIENCE_S, Project, ask, copy_sources, fetch
 from tests.systems.engines import run
@@ -300,7 +300,7 @@ def upgrade(it: Project) -> None:
         return set(re.findall(r'respraft_feature_level\{\w+="used"\} (\d+)', pages))
 
     step("start 0.8.0")
-    _start_release(it, COMMITS["0.8.0"])
+    _start_release(it, COMMITS[PREVIOUS])
     step("build, and make a backup")
     with _replacing(it):
         copy_sources(it.directory)

@@ -145,11 +145,6 @@ class Podman(Docker):
             CMD ["prometheus", "--config.file=/etc/prometheus/prometheus.yml", "--storage.tsdb.path=."]
         """)
         self.build(context, "--tag", "prometheus")
-        (context / "Dockerfile").write_text("""
-            FROM python:3.14-slim
-            RUN rm -r /usr/local/bin/* /usr/local/lib/* && ln -s /usr/bin/python3 /usr/local/bin/python
-        """)
-        self.build(context, "--tag", "python:3.11-slim")  # For the Dockerfile of 0.7.0.
 
     def _check_health(self) -> None:
         """Podman leaves health checks to the timers of systemd."""

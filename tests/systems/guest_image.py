@@ -14,14 +14,10 @@ from pathlib import Path
 
 from respraft.version import PYTHONS
 from tests.integration.cluster import REPOSITORY
-from tests.integration.releases import COMMITS
 
 CACHE = REPOSITORY / "build" / "guest"
 ROOT = CACHE / "root"
 PACKAGES = "systemd-sysv udev dbus procps passwd mount zstd linux-image-cloud-amd64"
-
-RELEASED = "/opt/released"
-"""The sources and units of 0.4.0, the last release that does not report its start."""
 
 SHELL_PORT = 2000
 CLIENT_PORT = 7001
@@ -95,8 +91,6 @@ def make_disk(directory: Path) -> Path:
     subprocess.run(["cp", "-r", "--parents", *paths, root / "src"], cwd=REPOSITORY, check=True)
     for name, text in _FILES.items():
         (root / name).write_text(text)
-    archive = root / "src/released.tar"
-    run("git", "-C", REPOSITORY, "archive", "-o", archive, COMMITS["0.4.0"], "respraft", "conf")
     run(
         *(sys.executable, "-m", "pip", "download", "--only-binary=:all:"),
         *("--dest", root / "wheels", "-r", REPOSITORY / "constraints.txt", "setuptools"),
@@ -109,9 +103,6 @@ def make_disk(directory: Path) -> Path:
         python3 -m venv /tmp/builder
         /tmp/builder/bin/pip wheel --no-deps .
         {steps}
-        mkdir {RELEASED}
-        tar -xf released.tar -C {RELEASED}
-        python3 -m compileall -q {RELEASED}
         systemctl --quiet enable shell.socket systemd-networkd
         systemctl --quiet mask getty.target timers.target
     """

@@ -16,7 +16,7 @@ from tests.integration.cluster import REPOSITORY
 from tests.integration.eventually import eventually
 from tests.integration.pods import SECRETS
 from tests.integration.ports import LOOPBACK
-from tests.integration.releases import COMMITS, code_of
+from tests.integration.releases import PREVIOUS, previous_code
 from tests.systems.control_plane import TIMEOUT_S, ControlPlane
 from tests.systems.kubelet import Kubelet
 
@@ -82,9 +82,10 @@ class Installation:
         path.write_text(manifest)
         self.run(f"kubectl apply --validate=strict -f {shlex.quote(str(path))}")
 
-    def released(self, version: str, name: str = "kubernetes.yaml") -> str:
-        text = (code_of(COMMITS[version], self.directory, ("conf",)) / "conf" / name).read_text()
-        return text.replace("image: respraft", f"image: respraft:{version}")
+    def released(self, name: str = "kubernetes.yaml") -> str:
+        """Return a manifest of the release before, with its image."""
+        text = (previous_code(self.directory, ("conf",)) / "conf" / name).read_text()
+        return text.replace('image: "respraft"', f'image: "respraft:{PREVIOUS}"')
 
     def until(self, condition: Callable[[], object], what: str) -> None:
         # A loop ends only by an error, which `result` raises.

@@ -1,6 +1,6 @@
 """A stand-in for the scheduler and the kubelet: it runs the pods of a namespace as processes on loopback.
 
-The image `respraft:0.4.0` is that release. Any other is these sources.
+An image like `respraft:0.8.0` is that release. Any other is these sources.
 """
 
 import base64

@@ -9,14 +9,14 @@ import subprocess
 import tempfile
 import time
 from contextlib import ExitStack, suppress
-from functools import partial
 from pathlib import Path
 from typing import Final
 
 import yaml
 
-from respraft.compat import FEATURE_LEVEL
+from respraft.compat import FEATURE_LEVEL, LIVE_LEVEL_MIN
 from tests.integration.pods import MANIFEST
+from tests.integration.releases import PREVIOUS
 from tests.systems import restores
 from tests.systems.control_plane import ControlPlane
 from tests.systems.installation import HELM, ROLL, Installation
@@ -78,23 +78,23 @@ def _upgrade_with_a_pod_down(it: Installation, tag: str, pods: int) -> None:
 
 
 def adoption(it: Installation) -> str:
-    """Helm takes over from the manifest of 0.4.0. Upgrade with the level held, go back, upgrade, confirm."""
-    it.apply(it.released("0.4.0"))
+    """Helm takes over from the released manifest. Upgrade with the level held, go back, upgrade, confirm."""
+    it.apply(it.released())
     it.settle(3)
-    it.until(lambda: it.levels() == {4}, "the level is that of the release")
-    it.run(f"{HELM} --set featureLevelMax=4 --take-ownership --server-side=false")
-    for image in ("respraft", "respraft:0.4.0", "respraft"):
+    it.until(lambda: it.levels() == {LIVE_LEVEL_MIN}, "the level is that of the release")
+    it.run(f"{HELM} --set featureLevelMax={LIVE_LEVEL_MIN} --take-ownership --server-side=false")
+    for image in ("respraft", f"respraft:{PREVIOUS}", "respraft"):
         it.run(f"{HELM} --set image={image}")
         it.run(ROLL)
-        assert it.levels() == {4}
+        assert it.levels() == {LIVE_LEVEL_MIN}
     it.respraft("respraft-0", f"member confirm-upgrade {it.address('respraft-0')}")
     it.until(lambda: it.levels() == {FEATURE_LEVEL}, "the level rises")
     return it.verdict()
 
 
 def scaled(it: Installation) -> str:
-    """The operator of 0.4.0 has used `kubectl scale`, and forgets that at the upgrade."""
-    it.apply(it.released("0.4.0"))
+    """The operator has used `kubectl scale`, and forgets that at the upgrade."""
+    it.apply(it.released())
     it.settle(3)
     it.run("kubectl scale statefulset respraft --replicas=5")
     it.settle(5)
@@ -107,27 +107,17 @@ def scaled(it: Installation) -> str:
     return it.verdict()
 
 
-def in_place(version: str, it: Installation) -> str:
-    """Apply the plain manifest over that of a release."""
-    it.apply(it.released(version))
-    it.settle(3)
-    it.apply(MANIFEST.read_text())
-    it.run(ROLL)
-    it.until(lambda: it.levels() == {FEATURE_LEVEL}, "the level rises")
-    return it.verdict()
-
-
 def sharded(it: Installation) -> str:
-    """Helm takes over two groups of 0.4.0. Upgrade with the level held, and go back."""
+    """Helm takes over two groups of the release before. Upgrade with the level held, and go back."""
     it.writes = False  # `shard create` needs empty groups.
-    resources = yaml.safe_load_all(it.released("0.4.0", "kubernetes-sharded.yaml"))
+    resources = yaml.safe_load_all(it.released("kubernetes-sharded.yaml"))
     it.apply(yaml.safe_dump_all(each for each in resources if "-g3" not in each["metadata"]["name"]))
     it.settle(3, groups=2)
     it.respraft("respraft-g1-0", f"shard create {it.address('respraft-g1-0')} {it.address('respraft-g2-0')}")
     it.writes = True
-    it.run(f"{HELM} --set groups=2,featureLevelMax=4 --take-ownership --server-side=false")
+    it.run(f"{HELM} --set groups=2,featureLevelMax={LIVE_LEVEL_MIN} --take-ownership --server-side=false")
     it.run(f"{ROLL}-sharded")
-    it.run(f"{HELM} --set image=respraft:0.4.0,readinessPath=/readyz")
+    it.run(f"{HELM} --set image=respraft:{PREVIOUS}")
     it.run(f"{ROLL}-sharded")
     it.run(f"{HELM} --set groups=1", refusal="still serves")
     return it.verdict()
@@ -135,7 +125,7 @@ def sharded(it: Installation) -> str:
 
 def control(it: Installation) -> str:
     """Show that this program notices a lost quorum."""
-    it.apply(it.released("0.4.0"))
+    it.apply(MANIFEST.read_text())
     it.settle(3)
     it.take_down("respraft-1")
     it.run("kubectl delete pod respraft-2 --wait=false")
@@ -147,8 +137,6 @@ SCENARIOS: Final = {
     **{each.__name__: each for each in (life, adoption, scaled, sharded, control)},
     "restore": restores.accident,
     "restore-sharded": restores.lost_volumes,
-    "from-030": partial(in_place, "0.3.0"),
-    "from-020": partial(in_place, "0.2.0"),
 }
 
 

@@ -27,7 +27,7 @@ from respraft.exit_codes import EXIT_ADDRESS_MISSING, EXIT_WRONG
 from tests.integration.cluster import REPOSITORY
 from tests.integration.eventually import eventually
 from tests.systems.guest import PATIENCE_S, Guest
-from tests.systems.guest_image import CACHE, PASSWORD, RELEASED, make_disk
+from tests.systems.guest_image import CACHE, PASSWORD, make_disk
 
 POWER_CUTS = 10
 WRITERS = 4
@@ -141,24 +141,6 @@ def a_node_fits_into_memory_high_and_works_in_its_sandbox(guest: Guest) -> None:
     assert client.eval("for i = 1, 4e6 do end return 1", 0) == 1, "a long command"
     guest.run("systemctl stop respraft")
     assert shown(guest, "Result") == "success"
-
-
-def units_and_programs_of_two_releases_work_together(guest: Guest) -> None:
-    set_variables(guest, PYTHONPATH=RELEASED)
-    guest.run("systemctl start --no-block respraft")
-    assert when_ready(guest).set("key", "value")
-    wait_for_log(guest, "respraft 0.4.0")
-    assert shown(guest, "ActiveState") == "activating"
-    edit_unit(guest, "Type=simple")  # The remedy in CHANGELOG.md.
-    guest.run("systemctl restart respraft")
-    assert when_ready(guest).get("key") == b"value"
-    guest.run(f"""
-        rm -r {VARIABLES} {UNITS}/respraft.service.d
-        cp {RELEASED}/conf/respraft.service {UNITS}
-        systemctl daemon-reload
-        systemctl restart respraft
-    """)
-    assert when_ready(guest).get("key") == b"value"
 
 
 def the_template_takes_over_a_node_and_adds_a_group(guest: Guest) -> None:
@@ -283,7 +265,6 @@ CHECKS = (
     the_first_node_starts_without_a_quorum_and_survives_early_reloads,
     a_node_serves_without_its_backup_directory,
     a_node_fits_into_memory_high_and_works_in_its_sandbox,
-    units_and_programs_of_two_releases_work_together,
     the_template_takes_over_a_node_and_adds_a_group,
     the_socket_of_the_proxy_outlasts_restarts_and_failures,
     power_cuts_lose_no_acknowledged_write,

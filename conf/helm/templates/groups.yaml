@@ -15,7 +15,6 @@ refuses keys that it does not know. A changed variable also marks the pods as ol
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  # Pods of releases before 0.4.0 read a ConfigMap with another name, and would not start with this one.
   name: {{ $name }}-settings
 data:
   # ID becomes the ordinal of the pod plus 1. It counts only for the three founders in `members`, until they lose

@@ -1,4 +1,4 @@
-"""A cluster of release 0.3.0 is upgraded, grows to three groups and shrinks to two, while drivers work."""
+"""A cluster is upgraded, grows to three groups and shrinks to two, while drivers work."""
 
 import time
 from collections import defaultdict
@@ -16,7 +16,7 @@ from tests.integration.cluster import REPOSITORY
 from tests.integration.eventually import eventually
 from tests.integration.groups import Sharded
 from tests.integration.ports import LOOPBACK
-from tests.integration.releases import COMMITS, code_of, plain_client
+from tests.integration.releases import plain_client, previous_code
 
 FILLERS = 30_000
 
@@ -53,9 +53,9 @@ def contents(group):
     return values, times
 
 
-def upgraded_from_0_3_0(group, directory):
+def upgraded(group, directory):
     for node in group.nodes.values():
-        node.code = code_of(COMMITS["0.3.0"], directory)
+        node.code = previous_code(directory)
     group.start()
     send(group, [*[each for name in "abc" for each in (*strings(name), *collections(name))]])
     send(group, [("SET", f"filler:{number}", number) for number in range(FILLERS)])
@@ -71,7 +71,7 @@ def upgraded_from_0_3_0(group, directory):
 @pytest.mark.parametrize("kills", [False, True])
 def test_nothing_is_lost_or_repeated_and_no_token_falls(tmp_path, node_path, kills):
     with Sharded(tmp_path / "nodes", 3) as groups:
-        values, times = upgraded_from_0_3_0(groups[1], tmp_path)
+        values, times = upgraded(groups[1], tmp_path)
         groups[2].start()
         groups[3].start()
         ports = [node.client_port for node in groups[1].nodes.values()]
