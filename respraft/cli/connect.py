@@ -240,7 +240,7 @@ def _with_options(url: Url, arguments: argparse.Namespace) -> Url:
 
 def _password_of(arguments: argparse.Namespace) -> str:
     if arguments.password is not None:
-        return arguments.password
+        return str(arguments.password)
     if arguments.password_file is not None:
         return read_secret("--password-file", arguments.password_file)
     return os.environ.get(PASSWORD_VARIABLE, "")
