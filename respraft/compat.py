@@ -1,9 +1,10 @@
-"""What each feature level changes. Other code asks for a switch, and never for a level or a release.
+"""What each feature level changes in the result of a log entry. Other code asks for a switch, not a level.
 
 All nodes must get the same result from a log entry, whichever release they run, and so must a node that
 replays the entry later. So each change of a reply, a charge or a stored row has a switch here, which is on
 from the feature level of the release that brings it. `replica/feature_level.py` raises the level of a
-cluster. A switch stays as long as an entry of a lower level can be replayed.
+cluster. These switches are permanent, because stored entries of every release must replay. That includes
+reads, whose replies a script can store. Switches between running nodes expire: see `peer_compat.py`.
 
     level   release
     0       the entries of commit e3e9476, which has no levels
@@ -39,12 +40,6 @@ TOO_OLD: Final = (
 )
 """Follows "... runs" in the refusal of a peer, a group or a proxy."""
 
-VERSION_OF_LEVEL: Final = {1: "0.1.0", 2: "0.2.0"}
-"""For the status: the releases whose nodes tell their peers only their feature level, not their version."""
-
-LONG_COMMANDS_LEVEL: Final = 3
-"""From this level on, a node accepts commands and transactions that only a worker can run."""
-
 HOW_TO_RAISE: Final = (
     "Once all nodes run the new release, confirm the upgrade with `respraft member confirm-upgrade`"
 )
@@ -79,10 +74,6 @@ class Compat:
         """An ACL rule for a category overrides earlier rules for single commands."""
         self.acl_checks_reads_in_multi: Final = level >= 2
         """All reads of a transaction are checked against the ACL when it is applied."""
-        self.replicates_notification_setting: Final = level >= 2
-        """`notify-keyspace-events` is a setting of the whole cluster."""
-        self.fans_out_client_commands: Final = level >= 2
-        """Nodes answer their peers' CLIENT LIST, KILL and UNBLOCK."""
 
         # Level 3: what Redis and Valkey have added or changed since Redis 7.0.
 
@@ -151,21 +142,14 @@ class Compat:
         """cjson and cmsgpack charge by value and by byte, not by instruction (`lua/sandbox/bulk.lua`)."""
         self.fingerprints: Final = level >= 3
         """The state contains a fingerprint (`replica/fingerprints.py`)."""
-        self.long_commands: Final = level >= LONG_COMMANDS_LEVEL
+        self.long_commands: Final = level >= 3
         """A write that reaches a limit for work is no error: it runs in a worker (`replica/gate.py`)."""
         self.wall_offset: Final = level >= 3
         """The log's time is steady, and an offset follows the wall clocks (`replica/wall_offset.py`)."""
-        self.reports_health: Final = level >= 3
-        """A node that supports this level sends and takes a `HealthReport`, whatever the cluster's level."""
-        self.announces_addresses: Final = level >= 3
-        """A node that supports this level takes a peer's new addresses from the bus, whatever the cluster's
-        level (`services/announce.py`)."""
         self.passes_empty_nodes: Final = level >= 3
         """XTRIM and XDEL do not fail if the first node of a stream is left with deleted entries only."""
         self.converts_old_rows: Final = level >= 3
         """No state has rows of e3e9476, unless it is marked for their conversion."""
-        self.files_for_large_values: Final = level >= 3
-        """The log has payload files (`storage/log_payloads.py`), and the state has blob files."""
 
         # Level 4.
 
@@ -199,8 +183,6 @@ class Compat:
         self.json_of_redis_8_8: Final = level >= 5
         """JSON.DEL deletes an emptied root, no integer overflows, JSON.GET knows FORMAT, JSON.ARRPOP of
         nothing changes nothing, commas in strings are no values, and RESTORE reads the binary encoding."""
-        self.followers_commit: Final = level >= 5
-        """A leader vouches for its entries, so that a follower commits them itself (`raft/vouching.py`)."""
         self.drops_bad_entries: Final = level >= 5
         """The log has rulings (`replica/bad_entries/`), and there is a quarantine. A node that supports this
         level takes a `SuspectReport`, whatever the cluster's level."""
@@ -229,32 +211,16 @@ class Compat:
         """Queries skip terms, read rows in blocks, and foresee their limit. Only their charges differ."""
         self.old_indexes_keep_terms: Final = level >= 6
         """A query on an index of level 4 reads numbers, escapes and fields as at that level."""
-        self.excuses_starved_workers: Final = level >= 6
-        """The log has `Verdict.STARVED`."""
         self.quarantines_by_key: Final = level >= 6
         """The quarantine of a command begins with its keys."""
         self.bars_fatal_writes: Final = level >= 6
         """The log has `Verdict.ENDED_NODE`, and the quarantine bars such writes from workers."""
-        self.resumes_connections: Final = level >= 6
-        """Batches can have stamps, and the state has records of connections (`engine/ledger.py`)."""
-        self.scripts_count_subscribers: Final = level >= 6
-        """Batches can have counts for PUBLISH in scripts (`engine/scripts/subscriber_counts.py`)."""
 
         # Level 7.
 
         self.refuses_whole: Final = level >= 7
         """A refusal that Redis does not have undoes and refuses the whole transaction or script
         (`ReplyError.refuses_whole`)."""
-        self.detects_silence: Final = level >= 7
-        """Followers give up a silent leader before their election timeout (`raft/silence.py`)."""
-        self.serves_default_drivers: Final = level >= 7
-        """All nodes have version 1 of `proxy/wire.py`: they answer PING, carry fences and resume tracking."""
-        self.reports_critical_disks: Final = level >= 7
-        """There is SHORTAGE CRITICAL (`engine/disk_full.py`)."""
-        self.keeps_events: Final = level >= 7
-        """There are EVENTS KEEP and DROP (`server/pubsub/event_lease.py`)."""
-        self.disables_commands: Final = level >= 7
-        """There is DISABLE (`server/clients/disabled.py`)."""
         self.names_branches: Final = level >= 7
         """The card of a group can have `Card.branch`."""
         self.portable_listpacks: Final = level >= 7
@@ -278,20 +244,8 @@ class Compat:
         """One SCAN returns all keys if its COUNT is at least their number (`commands/keys.py`)."""
         self.exact_watch: Final = level >= 8
         """The state lists the latest deletions (`keyspace/deletions.py`), and there is `Watched.time_ms`."""
-        self.closes_before_removal: Final = level >= 8
-        """A node closes its clients when it is told that it is about to be removed."""
-        self.demotes: Final = level >= 8
-        """A leader can decode `DemoteMember`."""
-        self.places_subscriptions: Final = level >= 8
-        """There is PLACE, so a transaction changes subscriptions at its place in the log."""
-        self.logs_code: Final = level >= 8
-        """The log of a library's node says what the code of all members can do (`library/code.py`)."""
         self.stores_more_values: Final = level >= 8
         """The default snapshot of the library has the newer forms of `library/values.py`."""
-        self.tells_runs: Final = level >= 8
-        """A server tells its peers for how long a quorum has run (`bootstrap/succession.py`)."""
-        self.hashes_long_channels: Final = level >= 8
-        """A server counts the subscribers that its peers have for a long channel."""
         self.wraps_struct_sizes: Final = level >= 8
         """In `struct.unpack`, a size of 2^64 or more before `c0` counts as 0 (`lua/libraries/struct.lua`)."""
         self.samples_memory: Final = level >= 8
@@ -310,10 +264,6 @@ class Compat:
     def has_commands_of(self, level: int) -> bool:
         """Tell whether a command exists whose definition names this level."""
         return level <= max(self.level, 1)
-
-    def for_acl_file(self) -> Compat:
-        """Return the switches for parsing an ACL file, whose rules always have the order of Redis."""
-        return at_level(max(self.level, 2))
 
 
 _LEVELS: Final = tuple([Compat(level) for level in range(FEATURE_LEVEL + 1)])

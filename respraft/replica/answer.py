@@ -4,7 +4,7 @@ import enum
 from collections.abc import Iterable, Sequence
 
 from respraft.raft.message import Index
-from respraft.replica.bundle import Bundle, Client, commands_of
+from respraft.replica.bundle import Bundle, Client, writes_and_reads
 from respraft.replica.state_machine import Command, Reply
 
 
@@ -88,7 +88,7 @@ def answer_of(bundle: Bundle, replies: Sequence[Reply], index: Index = 0, positi
 
 def cut_short(bundle: Bundle) -> Answer:
     """Return the answer to a bundle whose remaining writes do not run. No read precedes them."""
-    unrun = commands_of(bundle.writes, bundle.reads)
+    unrun = writes_and_reads(bundle.writes, bundle.reads)
     return Answer(bundle.client, len(bundle.replies), bundle.replies, None, unrun)
 
 

@@ -51,7 +51,7 @@ from respraft.engine.slot_check import MOVED
 from respraft.keyspace.rows.record import LIST
 from respraft.node.replies import give
 from respraft.replica.answer import Answer, Refusal
-from respraft.replica.bundle import Bundle, Client
+from respraft.replica.bundle import Bundle, Client, writes_and_reads
 from respraft.replica.stamp import TRY
 from respraft.resp.errors import Held, ReplyError, syntax_error
 from respraft.resp.replies import NULL_ARRAY, Later, Reply, is_nil
@@ -442,7 +442,7 @@ class BlockedClients:
         return request
 
     def _submit(self, request: Request, writes: list[Args], reads: list[tuple[int, Args]]) -> None:
-        size = sum([len(arg) for args in (*writes, *[args for _, args in reads]) for arg in args])
+        size = sum([len(arg) for args in writes_and_reads(writes, reads) for arg in args])
         bundle = Bundle(request, request.clients[0].database, writes, reads, size)
         if writes and self.proxied:
             bundle.stamps = [

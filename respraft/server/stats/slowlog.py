@@ -18,7 +18,7 @@ from respraft.engine.catalog.definition import SKIP_SLOWLOG, Args, Definition
 from respraft.engine.command_stats import SLOW_MAX, Meter
 from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.multi import decode_transaction, first_arguments, is_slow_to_decode
-from respraft.replica.bundle import Bundle
+from respraft.replica.bundle import Bundle, writes_and_reads
 from respraft.server.stats.monitor import ARGUMENTS_SHOWN, shortened
 
 SAMPLES_MAX: Final = 160
@@ -142,7 +142,7 @@ def _inside(args: Args) -> list[Args]:
 
 
 def _commands_of(bundle: Bundle) -> Iterator[Args]:
-    for args in (*bundle.writes, *[args for _, args in bundle.reads]):
+    for args in writes_and_reads(bundle.writes, bundle.reads):
         yield args
         yield from _inside(args)[-SLOW_MAX:]
 

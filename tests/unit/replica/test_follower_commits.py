@@ -33,7 +33,7 @@ def test_a_read_on_any_node_sees_what_only_a_follower_has_committed():
 
 
 @pytest.mark.parametrize(
-    "options", [{"level": 4}, {"level": 5, "size": 5}, {"level": 5, "raft": RaftConfig(read_mode="lease")}]
+    "options", [{"level": 5, "size": 5}, {"level": 5, "raft": RaftConfig(read_mode="lease")}]
 )
 def test_otherwise_a_follower_waits_for_the_leaders_commit(options):
     client, follower = write_without_acknowledgements(Cluster(**options))

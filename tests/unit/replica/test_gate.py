@@ -321,7 +321,7 @@ def verdicts(cluster, index):
 
 @pytest.mark.parametrize(
     ("level", "busy_ms", "verdict"),
-    [(6, 10, Verdict.STARVED), (6, 250, Verdict.TIMED_OUT), (5, 10, Verdict.TIMED_OUT)],
+    [(6, 10, Verdict.STARVED), (6, 250, Verdict.TIMED_OUT), (5, 10, Verdict.STARVED)],
 )
 def test_the_verdict_tells_whether_the_worker_could_use_its_time(level, busy_ms, verdict):
     cluster = Cluster(level=level)
@@ -351,11 +351,11 @@ def kill_with_workers(cluster, times, *nodes):
     cluster.advance(3000)
 
 
-@pytest.mark.parametrize(("level", "verdict"), [(6, Verdict.ENDED_NODE), (5, Verdict.WORKER_DIED)])
-def test_a_write_whose_workers_take_their_nodes_along_is_dropped(level, verdict):
+@pytest.mark.parametrize("level", [6, 5])
+def test_a_write_whose_workers_take_their_nodes_along_is_dropped(level):
     cluster, index = begin_supervised(level)
     kill_with_workers(cluster, ATTEMPTS_MAX, *cluster.live())
-    assert (verdicts(cluster, index), values(cluster)) == ([verdict], [None] * 3)
+    assert (verdicts(cluster, index), values(cluster)) == ([Verdict.ENDED_NODE], [None] * 3)
     if level == 6:
         assert "killed repeatedly" in str(cluster.ask(2, LONG))
     assert not any(node.workers.started for node in cluster.live())
