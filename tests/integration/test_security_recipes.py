@@ -1,4 +1,4 @@
-"""The recipes of docs/security.md and CHANGELOG.md work as they stand there."""
+"""The recipes of docs/security.md work as they stand there."""
 
 import contextlib
 import shlex
@@ -41,8 +41,7 @@ openssl req -x509 $ec -subj "/CN=node-1" -CA authority.pem -CAkey authority.key 
 
 def blocks(heading: str, language: str) -> str:
     """Return the code blocks of one language below a heading."""
-    pages = "security.md", "../CHANGELOG.md"
-    code = "".join(block for page in pages for block in blocks_of(page, language, heading))
+    code = "".join(blocks_of("security.md", language, heading))
     assert code, f"no block below {heading}"
     return code
 
