@@ -84,10 +84,7 @@ def prepare(store: StateStore) -> bool:
         return False
     if not _is_before_conversion(store) or not _has_old_rows(store):
         return False
-    _log.warning(
-        "the data has rows of the first release (e3e9476), whose strings above 4 KiB read as empty. They are "
-        "recovered when all members run this release and are connected. Until then, do not write these keys"
-    )
+    _log.info("the data has rows of the first release (e3e9476). They are converted when the level rises")
     return True
 
 
