@@ -8,19 +8,17 @@ are lost come later, or their connection ends.
 import asyncio
 import contextlib
 import random
-import threading
-from collections.abc import Callable, Iterable
-from concurrent.futures import Future
+from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import Final, TypeVar
+from functools import partial
+from typing import Final
 
 import msgspec
 
 from respraft.peer.codec import FrameReader, PeerProtocolError
 from respraft.peer.handshake import HANDSHAKE_FRAME_BYTES_MAX, MAGIC, Hello
 from tests.integration.ports import LOOPBACK, free_ports
-
-T = TypeVar("T")
+from tests.integration.server_thread import ServerThread
 
 _CHUNK_BYTES: Final = 64 * 1024
 _CHUNKS_MAX: Final = 64
@@ -55,32 +53,23 @@ class _Connection:
             writer.transport.abort()
 
 
-class Proxy:
+class Proxy(ServerThread):
     """Runs on a thread of its own. Rules are set from any thread."""
 
     def __init__(self, seed: int, delay_s: float = 0.0) -> None:
         """Begin with no port and no rule. All bytes take `delay_s`, besides the delay of their rule."""
+        super().__init__("proxy")
         self._delay_s = delay_s
         self._rng = random.Random(seed)
         self._rules: dict[tuple[int, int], Rule] = {}
         self._connections: set[_Connection] = set()
-        self._servers: list[asyncio.Server] = []
-        self._loop = asyncio.new_event_loop()
         self._changed = asyncio.Event()
-        self._thread = threading.Thread(target=self._loop.run_forever, name="proxy", daemon=True)
-        self._thread.start()
 
     def open(self, target: int) -> int:
         """Stand before a node whose peer port is `target`; return the port at which it is reached now."""
         [port] = free_ports(1)
 
-        async def listen() -> None:
-            async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-                await self._serve(reader, writer, target)
-
-            self._servers.append(await asyncio.start_server(serve, LOOPBACK, port))
-
-        self._run(listen)
+        self.listen(partial(self._serve, target=target), LOOPBACK, port)
         return port
 
     def set(self, pairs: Iterable[tuple[int, int]], rule: Rule, *, reset: bool = False) -> None:
@@ -96,33 +85,13 @@ class Proxy:
             self._changed.set()
             self._changed = asyncio.Event()
 
-        self._run(change)
+        self.run(change())
 
     def heal(self, *, reset: bool) -> None:
         """Remove all rules."""
         self.set(list(self._rules), FREE, reset=reset)
 
-    def close(self) -> None:
-        """End everything."""
-
-        async def end() -> None:
-            for server in self._servers:
-                server.close()
-            tasks = asyncio.all_tasks() - {asyncio.current_task()}
-            for task in tasks:
-                task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
-
-        self._run(end)
-        self._loop.call_soon_threadsafe(self._loop.stop)
-        self._thread.join()
-        self._loop.close()
-
     # Private.
-
-    def _run(self, body: Callable[[], object]) -> None:
-        future: Future[object] = asyncio.run_coroutine_threadsafe(body(), self._loop)  # type: ignore[arg-type]
-        future.result(10)
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, target: int) -> None:
         """One connection: find out who dials, connect on, and pass bytes both ways until either ends."""

@@ -149,8 +149,8 @@ BELONGING_MUTATIONS: Final = (
     _mutation(
         "a proxy takes an unrelated cluster while its own has no leader",
         histories.next_choice,
-        "else own in status.ancestors",
-        "else True",
+        "may_follow = own in status.ancestors",
+        "may_follow = True",
         "two unrelated clusters",
     ),
     _mutation(
