@@ -20,8 +20,9 @@ from hypothesis import HealthCheck, settings
 from respraft import version
 from respraft.status.memory import collect_rarely
 from respraft.storage import state_options
+from tests import example_counts
 from tests.integration import forked
-from tests.stages import COMPILED, PROCESS, WITH_WATCHDOG, left_to_release
+from tests.stages import COMPILED, ONLY_ONCE, PROCESS, WITH_WATCHDOG, left_to_release
 
 NEW_SEEDS: Final = "new-seeds"
 """The profile of `make differential`: --hypothesis-seed decides the examples."""
@@ -42,6 +43,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--quick", action="store_true", help="leave out slow tests, unless a path, -k or -m selects tests"
     )
+    parser.addoption("--all-examples", action="store_true", help="let Hypothesis draw all of `max_examples`")
 
 
 def pytest_configure() -> None:
@@ -56,7 +58,9 @@ def pytest_collection() -> None:
 
 @pytest.hookimpl(tryfirst=True)  # Before -m looks at the markers.
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Add the markers that follow from `tests/stages.py`, and apply --quick."""
+    """Add the markers that follow from `tests/stages.py`, and apply --quick and --all-examples."""
+    if not config.getoption("--all-examples") and config.getoption("--hypothesis-profile") != NEW_SEEDS:
+        example_counts.shorten(items)
     left = left_to_release(item.nodeid for item in items if not item.get_closest_marker("quick"))
     for item in items:
         if item.nodeid in left:
@@ -67,7 +71,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
                 item.add_marker("slow")
         if item.get_closest_marker("release"):
             item.add_marker("slow")
-        if item.nodeid.startswith(COMPILED) and not item.get_closest_marker("interpreted"):
+        has_run = item.nodeid.startswith(ONLY_ONCE) and not item.get_closest_marker("slow")
+        if item.nodeid.startswith(COMPILED) and not has_run and not item.get_closest_marker("interpreted"):
             item.add_marker("compiled")
 
     selected = config.args_source is config.ArgsSource.ARGS or config.option.keyword or config.option.markexpr

@@ -12,7 +12,7 @@ PROCESS: Final = ("tests/integration/", "tests/compat/")
 """Tests that start real servers. They get the marker `process`, and also `slow` unless they have `quick`."""
 
 COMPILED: Final = (
-    "tests/project/test_build.py",
+    "tests/project/test_build.py::test_all_listed_modules_are_compiled_or_none_is",
     "tests/project/test_replay.py",
     "tests/unit/commands/",
     "tests/unit/engine/",
@@ -35,6 +35,23 @@ COMPILED: Final = (
 )
 """Tests that CI runs on compiled modules. They get the marker `compiled` unless they have `interpreted`."""
 
+ONLY_ONCE: Final = (
+    "tests/unit/commands/test_imports_replicated.py",
+    "tests/unit/commands/test_inspection_costs.py",
+    "tests/unit/commands/test_old_indexes.py",
+    "tests/unit/commands/test_ranking.py",
+    "tests/unit/commands/test_search.py",
+    "tests/unit/commands/test_search_costs.py",
+    "tests/unit/commands/test_search_lengths.py",
+    "tests/unit/engine/test_checked_keys.py",
+    "tests/unit/engine/test_documentation.py",
+    "tests/unit/engine/test_table.py",
+    "tests/unit/lua/test_attacks.py",
+    "tests/unit/lua/test_reuse.py",
+)
+"""Exceptions to `COMPILED`: their subject is mostly interpreted, or written in Lua. Their quick tests do not
+run a second time."""
+
 WITH_WATCHDOG: Final = (
     "tests/integration/test_bad_entries.py",
     "tests/integration/test_blocked_output.py",
@@ -49,12 +66,57 @@ WITH_WATCHDOG: Final = (
 
 RELEASE: Final = {
     "benchmarks/tests/test_standby.py": "benchmarks/tests/test_zones.py",
+    "tests/compat/applications/languages/test_java_sample.py": "tests/integration/proxy/test_failures.py",
+    "tests/integration/swapping/test_round_trip.py": "tests/integration/swapping/test_back_lengths.py",
+    "tests/integration/test_dashboard.py::test_the_first_row_follows_a_cluster_from_health_to_its_end": (
+        "tests/project/test_dashboard_tiles.py"
+    ),
+    "tests/integration/test_flow_control.py": "tests/unit/raft/test_flow_control.py",
+    "tests/integration/test_kubernetes.py::test_a_stateful_set_grows_heals_shrinks_and_recovers": (
+        "tests/integration/test_kubernetes.py::test_the_instructions_of_the_sharded_manifest_form_a_cluster"
+    ),
+    "tests/integration/test_manual_procedures.py::test_a_flushall_is_undone_on_three_hosts": (
+        "tests/integration/test_point_in_time.py::test_an_accident_is_found_and_undone"
+    ),
+    "tests/integration/test_manual_procedures.py::test_celery_counts_on_when_the_tutorial_kills_the_leader": (
+        "tests/compat/applications/test_celery.py"
+    ),
+    "tests/integration/test_manual_procedures.py::test_the_procedures_for_lost_groups": (
+        "tests/integration/test_sharded_rescue.py"
+    ),
+    "tests/integration/test_manual_procedures.py::test_the_restore_of_a_sharded_cluster_to_a_time": (
+        "tests/integration/test_point_in_time.py"
+    ),
+    "tests/integration/test_point_in_time.py::test_seeded_points_have_the_rows_that_the_cluster_had_there": (
+        "tests/integration/test_point_in_time.py::test_an_accident_is_found_and_undone"
+    ),
     "tests/integration/test_standby.py": "tests/integration/belonging/test_old_site.py",
 }
-"""Drills that are left to the stage `release`, each with the shorter test of the same code that CI runs."""
+"""Drills that are left to the stage `release`, each with the shorter tests of the same code that CI runs."""
 
-SAMPLED: Final = {}
-"""Sweeps, each with the share of its cases that CI runs. The stage `release` has the other cases."""
+SAMPLED: Final = {
+    "benchmarks/tests/test_applications.py::test_each_row_has_its_effect": 1 / 4,
+    "tests/compat/idioms/test_idioms.py::test_on_redis": 1 / 8,
+    "tests/compat/idioms/test_idioms.py::test_on_respraft": 1 / 4,
+    "tests/compat/test_redis_cluster.py::test_random_sequences_get_the_replies_of_redis_cluster": 1 / 6,
+    "tests/integration/test_access_routes.py::test_a_rule_with_the_name_of_a_command_holds_everywhere": 1 / 4,
+    "tests/integration/test_library_examples.py::test_a_machine_is_deterministic_and_the_same_on_all_nodes": 1
+    / 3,
+    "tests/integration/test_library_examples.py::"
+    "test_three_programs_share_their_state_and_end_with_their_input": 1 / 4,
+    "tests/integration/test_manual_procedures.py::test_a_disk_is_replaced_however_the_cluster_was_formed": 1
+    / 3,
+    "tests/integration/test_wire.py::test_random_pipelines_get_the_replies_of_redis": 1 / 4,
+    "tests/project/test_alert_targets.py::test_each_situation_has_its_alerts": 1 / 4,
+    "tests/unit/commands/test_ranking.py::test_neighbours_are_the_nearest_and_no_cache_changes_a_byte": 1 / 3,
+    "tests/unit/commands/test_search.py::test_queries_agree_with_a_filter_under_churn": 1 / 4,
+    "tests/unit/commands/test_stream_options.py::test_random_sequences_get_the_replies_of_redis": 1 / 4,
+    "tests/unit/engine/test_twins.py::test_twins_agree": 1 / 3,
+    "tests/unit/keyspace/test_caches.py::"
+    "test_evictions_flushes_and_undone_transactions_change_no_reply_and_no_row": 1 / 3,
+}
+"""Sweeps over seeds, sizes or many similar cases, each with the share that CI runs. The stage `release` has
+the other cases. A case that is marked `quick` always runs."""
 
 
 def left_to_release(names: Iterable[str]) -> set[str]:

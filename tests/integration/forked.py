@@ -13,6 +13,7 @@ import atexit
 import gc
 import importlib
 import json
+import locale
 import os
 import signal
 import socket
@@ -185,6 +186,10 @@ def _fill_caches():
     server.check_packages()  # It imports the stemmers.
     server.fingerprint = cache(server.fingerprint)
     server.fingerprint()
+    server._prepare_workers = cache(server._prepare_workers)
+    own_locale = locale.setlocale(locale.LC_ALL)
+    server._prepare_workers()
+    locale.setlocale(locale.LC_ALL, own_locale)
     for switches in product((False, True), repeat=len(sources.Sections._fields)):
         state.compiled_files(sources.Sections(*switches))
         libraries.compiled_files(sources.Sections(*switches))

@@ -21,6 +21,7 @@ FORBIDDEN: Final = [
     for each in (command, *command.subcommands.values())
     if each.function is not None and not each.flags & NO_AUTH
 ]
+PARTS: Final = 4
 AROUND: Final = (b"MULTI", b"EXEC", b"DISCARD")
 SCRIPT: Final = b"return redis.pcall(unpack(ARGV))"
 ALIKE: Final = 20
@@ -84,9 +85,12 @@ def assert_forbidden(admin: Client, client: Client, definition: Definition, args
         assert "no permissions to run the" in client.ask([b"EVAL", SCRIPT, b"0", *args])[0], args
 
 
-def test_a_rule_with_the_name_of_a_command_holds_everywhere(clients: tuple[Client, Client]) -> None:
+@pytest.mark.parametrize("part", range(PARTS))
+def test_a_rule_with_the_name_of_a_command_holds_everywhere(
+    clients: tuple[Client, Client], part: int
+) -> None:
     admin, client = clients
-    for definition in FORBIDDEN:
+    for definition in FORBIDDEN[part::PARTS]:
         assert admin.ask(f"ACL SETUSER limited +@all -{definition.full_name}") == [b"OK"]
         for args in spellings(definition)[2:]:
             assert_forbidden(admin, client, definition, args)

@@ -8,7 +8,7 @@ import ast
 import importlib
 import runpy
 import tomllib
-from collections.abc import Iterator
+from functools import cache
 from pathlib import Path
 from typing import Final
 
@@ -25,10 +25,15 @@ INTERPRETED: Final = sorted(
 )
 
 
-def classes_of(name: str) -> Iterator[ast.ClassDef]:
-    for node in ast.walk(ast.parse((PROJECT / name).read_text(encoding="utf-8"))):
-        if isinstance(node, ast.ClassDef):
-            yield node
+@cache
+def outline_of(name: str) -> list[ast.stmt]:
+    """Return the classes and the imports of a module, at any depth."""
+    tree = ast.parse((PROJECT / name).read_text(encoding="utf-8"))
+    return [node for node in ast.walk(tree) if isinstance(node, ast.ClassDef | ast.ImportFrom)]
+
+
+def classes_of(name: str) -> list[ast.ClassDef]:
+    return [node for node in outline_of(name) if isinstance(node, ast.ClassDef)]
 
 
 def is_open(module: str, name: str) -> bool:
@@ -62,7 +67,7 @@ def test_compiled_modules_keep_no_generator_expression_over_rows(name):
 def test_no_interpreted_class_has_a_compiled_base(name: str) -> None:
     homes = {
         alias.asname or alias.name: node.module.replace(".", "/") + ".py"
-        for node in ast.walk(ast.parse((PROJECT / name).read_text(encoding="utf-8")))
+        for node in outline_of(name)
         if isinstance(node, ast.ImportFrom) and node.module is not None
         for alias in node.names
     }

@@ -1,4 +1,4 @@
-"""A test whose tool is missing is skipped, and the last line says how to get the tool."""
+"""What the plugin of all tests does about missing tools, and about the examples of Hypothesis."""
 
 import os
 import subprocess
@@ -25,6 +25,35 @@ def test_another_reason(): pass
 def test_a_program_that_exists(): pass
 """
 
+COUNTING = """
+import pytest
+from hypothesis import given, settings, stateful, strategies
+
+@pytest.mark.parametrize("case", "ab")
+@given(strategies.integers())
+@settings(max_examples=100)
+def test_with_parameters(case, number): print(f"<{case}>")
+
+class Machine(stateful.RuleBasedStateMachine):
+    @stateful.rule(number=strategies.integers())
+    def step(self, number): pass
+
+    def teardown(self): print(f"<{TestMachine.settings.max_examples} runs>")
+
+TestMachine = Machine.TestCase
+TestMachine.settings = settings(max_examples=24, stateful_step_count=1)
+"""
+
+
+def run_tests(tmp_path: Path, code: str, *options: str, **variables: str) -> subprocess.CompletedProcess[str]:
+    path = tmp_path / "test_made_up.py"
+    path.write_text(code)
+    command = [sys.executable, "-m", "pytest", "-c", "pyproject.toml", "-p", "no:cacheprovider", str(path)]
+    environment = os.environ | variables
+    return subprocess.run(
+        [*command, *options], cwd=REPOSITORY, env=environment, capture_output=True, text=True
+    )
+
 
 @pytest.mark.parametrize(
     ("required", "status", "last_line"),
@@ -36,10 +65,16 @@ def test_a_program_that_exists(): pass
 def test_a_missing_tool_skips_its_tests_unless_tools_are_required(
     tmp_path: Path, required: str, status: int, last_line: str
 ) -> None:
-    path = tmp_path / "test_tools.py"
-    path.write_text(TESTS)
-    command = [sys.executable, "-m", "pytest", "-c", "pyproject.toml", "-p", "no:cacheprovider", str(path)]
-    environment = os.environ | {"RESPRAFT_REQUIRE_TOOLS": required}
-    done = subprocess.run(command, cwd=REPOSITORY, env=environment, capture_output=True, text=True)
+    done = run_tests(tmp_path, TESTS, RESPRAFT_REQUIRE_TOOLS=required)
     assert done.returncode == status, done.stdout
     assert last_line in done.stdout.splitlines()[-1]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("options", "examples", "runs"), [((), 25, 20), (("--all-examples",), 100, 24)])
+def test_hypothesis_draws_a_share_of_the_examples_unless_all_are_asked_for(
+    tmp_path: Path, options: tuple[str, ...], examples: int, runs: int
+) -> None:
+    output = run_tests(tmp_path, COUNTING, "-s", *options).stdout
+    assert output.count("<a>") == output.count("<b>") == examples, output
+    assert f"<{runs} runs>" in output

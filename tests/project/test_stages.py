@@ -7,6 +7,7 @@ from tests.integration.cluster import REPOSITORY
 
 ENTRIES = {
     *stages.COMPILED,
+    *stages.ONLY_ONCE,
     *stages.WITH_WATCHDOG,
     *stages.SAMPLED,
     *stages.RELEASE,

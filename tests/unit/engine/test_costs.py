@@ -127,11 +127,21 @@ def test_commands_with_a_batch_function_have_no_weight() -> None:
     assert [each.name for each in defined() if each.series is not None and each.work] == []
 
 
+SOME = {"get", "set", "hset", "hgetall", "lpush", "lrange", "sadd", "smembers", "zadd", "zrange", "xadd"}
+
+
 @pytest.mark.slow
 @pytest.mark.interpreted("compiled modules hide their calls")
-def test_no_command_makes_ten_times_the_usual_calls_for_its_charge(tmp_path) -> None:
+@pytest.mark.parametrize(
+    "wanted",
+    [
+        pytest.param(lambda name: name in SOME, id="some"),
+        pytest.param(lambda _name: True, id="all", marks=pytest.mark.release),
+    ],
+)
+def test_no_command_makes_ten_times_the_usual_calls_for_its_charge(tmp_path, wanted) -> None:
     search = Search(tmp_path, Steps(), large=1200)
-    costly = search.too_costly(list(search.results(seed=0, share=0.1, wanted=lambda _name: True)))
+    costly = search.too_costly(list(search.results(seed=0, share=0.1, wanted=wanted)))
     search.close()
     assert [f"{each.shape}: {each}" for each in costly] == []
     assert search.untried == []
