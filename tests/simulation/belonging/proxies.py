@@ -5,6 +5,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from respraft.bootstrap.own import founded_alone
+from respraft.compat import FEATURE_LEVEL
 from respraft.proxy import wire
 from respraft.proxy.nodes import Nodes
 from tests.simulation.belonging.hosts import Process
@@ -40,6 +41,8 @@ class Probe:
             members=[each.client for each in newest.members] if newest else [],
             ancestors=newest.ancestors if newest else (),
             is_lone_founder=founded_alone(node),
+            version=wire.VERSION,
+            level=FEATURE_LEVEL,
         )
         body = wire.encode(status)
         self._protocol.data_received(
