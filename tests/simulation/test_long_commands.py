@@ -5,11 +5,13 @@ from itertools import product
 
 import pytest
 
+from respraft.replica.bad_entries.ruling import Ruling
 from respraft.replica.state_machine import Verdict
 from tests.simulation.bad_entries import BadEntrySimulation
 from tests.simulation.faults import BASIC
 from tests.simulation.long_commands import FAULTS, Step
 from tests.simulation.mutations_long import LONG
+from tests.simulation.mutations_suspects import SHORT_OUTAGES
 from tests.simulation.search import run_until
 from tests.simulation.simulation import Result, run_seed
 
@@ -34,9 +36,18 @@ def test_each_fault_at_each_step_passes_all_checks():
 
 
 @pytest.mark.slow
+def test_clusters_with_bad_entries_pass_all_checks():
+    def seen(result):
+        return {"rulings": sum(result.suspects[ruling.name] for ruling in Ruling)}
+
+    overrides = BASIC | SHORT_OUTAGES | {"nodes": 3, "changes": 0.0, "wipes": 0.0}
+    run_until({"rulings": 2}, partial(run_seed, overrides=overrides, kind=BadEntrySimulation), seen, least=2)
+
+
+@pytest.mark.release
 def test_bad_entries_are_dropped_or_kept():
-    run = partial(run_seed, overrides=BASIC | {"nodes": 3, "down_ms": 20}, kind=BadEntrySimulation)
-    run_until({"DROP", "KEEP"}, run, lambda result: result.suspects, least=2)
+    run = partial(run_seed, kind=BadEntrySimulation)
+    run_until({"DROP", "KEEP"}, run, lambda result: result.suspects, least=5)
 
 
 @pytest.mark.release

@@ -13,6 +13,7 @@ from respraft.config import TICK_MS
 from respraft.raft.message import HardState, NodeId, Rollback
 from respraft.raft.ready import Role
 from respraft.replica.status import ReplicaMessage
+from tests.simulation.faults import BASIC
 from tests.simulation.node import DiskCopy, SimulatedNode
 from tests.simulation.search import run_until
 from tests.simulation.simulation import Result, Simulation
@@ -25,6 +26,13 @@ OVERRIDES: Final[dict[str, Any]] = {
 }
 """No other fault loses a disk, and nodes come back while their leader leads."""
 
+FEW_FAULTS: Final[dict[str, Any]] = {
+    **BASIC,
+    **dict.fromkeys(("loss", "cuts", "partitions", "fences", "pauses", "transfers", "restarts"), 0.0),
+    "think_ms": 20,
+    "clients": 2,
+}
+
 STEP_US: Final = 5000
 AGE_US_MAX: Final = 100_000
 
@@ -32,8 +40,8 @@ AGE_US_MAX: Final = 100_000
 class Rollbacks(Simulation):
     """A run with rollbacks."""
 
-    def __init__(self, seed: int) -> None:
-        super().__init__(seed, ticks=300, overrides=OVERRIDES)
+    def __init__(self, seed: int, overrides: dict[str, Any]) -> None:
+        super().__init__(seed, ticks=300, overrides=overrides | OVERRIDES)
         self.proofs: set[Rollback] = set()
         self._notes: dict[NodeId, Rollback | None] = {}  # What `node/rollback_note.py` keeps on disk.
 
@@ -97,13 +105,18 @@ class Rollbacks(Simulation):
 
 
 @pytest.mark.slow
-def test_nodes_that_are_set_back_heal() -> None:
+@pytest.mark.parametrize(
+    ("overrides", "wanted"),
+    [(FEW_FAULTS, 1), pytest.param({}, 3, marks=pytest.mark.release)],
+    ids=["among few faults", "among all faults"],
+)
+def test_nodes_that_are_set_back_heal(overrides: dict[str, Any], wanted: int) -> None:
     proofs: dict[int, int] = {}
 
     def run(seed: int) -> Result:
-        rollbacks = Rollbacks(seed)
+        rollbacks = Rollbacks(seed, overrides)
         result = rollbacks.run()
         proofs[seed] = len(rollbacks.proofs)
         return result
 
-    run_until({"proofs": 2}, run, lambda result: {"proofs": proofs[result.seed]})
+    run_until({"proofs": wanted}, run, lambda result: {"proofs": proofs[result.seed]})

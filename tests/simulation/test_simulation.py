@@ -44,7 +44,7 @@ def test_a_further_seed_passes(seed: int) -> None:
 
 @pytest.mark.slow
 def test_snapshots_resume() -> None:
-    run = partial(run_seed, ticks=SHORT_TICKS, overrides=faults.BASIC | RESUMES)
+    run = partial(run_seed, ticks=SHORT_TICKS, overrides=faults.BASIC | RESUMES | {"clients": 3})
     run_until({"after a lost connection", "blocks vouched for"}, run, lambda result: result.resumes)
 
 
