@@ -170,9 +170,9 @@ def _refused_consumers_stay() -> Sequence[Replacement]:
     ) -> Deferred:
         if args[0] != b"XREADGROUP":
             return original(self, client, database, definition, args)
-        most, self._keys_bytes_max = self._keys_bytes_max, KEYS_BYTES_MAX
+        most, self.keys_bytes_max = self.keys_bytes_max, KEYS_BYTES_MAX
         reply = original(self, client, database, definition, args)
-        self._keys_bytes_max = most
+        self.keys_bytes_max = most
         if self._keys_bytes > most:
             raise ReplyError("ERR", "clients of this node wait for too many keys")
         return reply

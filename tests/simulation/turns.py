@@ -93,7 +93,7 @@ class Turns:
         waiter = _Waiter(node, Call(command, model.newest))
 
         def wait() -> None:
-            node.room.waiting._keys_bytes_max = KEYS_BYTES_MAX  # Some runs have no room for all clients.
+            node.room.waiting.keys_bytes_max = KEYS_BYTES_MAX  # Some runs have no room for all clients.
             node.room.effects.deliver_early()
             reply = node.room.waiting.wait(waiter, queues.DATABASE, lookup(command[0]), list(command))
             reply.when_resolved(lambda reply: waiter.replies.append((reply, model.newest)))
