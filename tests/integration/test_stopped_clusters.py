@@ -11,8 +11,9 @@ from typing import Any, Final, NamedTuple
 
 import pytest
 
-from respraft.compat import LIVE_LEVEL_MIN, TOO_OLD
+from respraft.compat import FEATURE_LEVEL, LIVE_LEVEL_MIN, TOO_OLD
 from respraft.exit_codes import EXIT_WRONG
+from respraft.version import VERSION
 from tests.fixtures.record import send, unpacked
 from tests.fixtures.stopped_cluster import END, STOPPED, entries_of
 from tests.fixtures.stopped_move import MOVES, map_of, two_groups
@@ -72,10 +73,12 @@ def stopped(name: str, make_cluster: ClusterFactory, directory: Path) -> Stopped
     return Stopped(cluster, **read("roles.json"), **keys)
 
 
-def assert_opens(cluster: Cluster, two: tuple[int, int], expected: dict[str, Any]) -> None:
-    """Start two nodes, and then the third."""
+def assert_opens(
+    cluster: Cluster, two: tuple[int, int], expected: dict[str, Any], level: int = LIVE_LEVEL_MIN
+) -> None:
+    """Start two nodes, which serve at this level, and then the third."""
     cluster.start(*two)
-    assert [cluster.status(each)["feature_level"] for each in two] == [LIVE_LEVEL_MIN] * 2
+    assert [cluster.status(each)["feature_level"] for each in two] == [level] * 2
     with cluster.client(two[1]) as client:
         assert client.set("new", "value")  # It also waits for a long entry in front of it.
     expected = expected | {"0 b'new'": ["string", -1, "b'value'"]}
@@ -96,7 +99,8 @@ def test_the_uncommitted_tail_keeps_the_meaning_of_its_release(
     name: str, make_cluster: ClusterFactory, tmp_path: Path
 ) -> None:
     old = stopped(name, make_cluster, tmp_path)
-    assert_opens(old.cluster, (old.leader, old.behind), old.with_tail)
+    level = FEATURE_LEVEL if name == VERSION else LIVE_LEVEL_MIN
+    assert_opens(old.cluster, (old.leader, old.behind), old.with_tail, level)
 
 
 @pytest.mark.parametrize("name", [FIRST, f"{FIRST}-0.2.0", "0.4.0", PREVIOUS])
@@ -108,15 +112,16 @@ def test_the_tail_of_the_node_that_starts_last_is_discarded(
 
 
 def test_an_entry_that_crashes_nodes_in_front_of_the_raise_can_be_skipped(
-    make_cluster: ClusterFactory, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    make_cluster: ClusterFactory, tmp_path: Path
 ) -> None:
     """At level 4, no leader decides about such an entry."""
     old = stopped("0.4.0", make_cluster, tmp_path)
     cluster, two = old.cluster, (old.leader, old.behind)
     [tail] = [each for each in entries_of(cluster.nodes[old.leader].data) if END.encode() in each.payload]
-    plant(tmp_path, monkeypatch, CRASH_IN_THE_TAIL)
-    for node_id in two:
-        cluster.launch(node_id)
+    with pytest.MonkeyPatch.context() as patch:
+        plant(tmp_path, patch, CRASH_IN_THE_TAIL)
+        for node_id in two:
+            cluster.launch(node_id)
     assert cluster.wait(old.leader) == -signal.SIGKILL
     cluster.close()
     for node_id in two:
@@ -134,11 +139,19 @@ def test_the_moves_of_a_stopped_sharded_cluster_end_with_all_keys(name: str, tmp
             shutil.copytree(archive / f"group-{number}", group.nodes[1].data)
         groups.start()
         eventually(
-            lambda: not any(each["move"] or each["plan"] for each in map(map_of, groups.groups.values()))
+            lambda: (
+                not any(
+                    each["move"] or each["plan"]["ranges"] for each in map(map_of, groups.groups.values())
+                )
+            )
         )
         source, target = (contents(groups[number], databases=1) for number in (1, 2))
-        assert target and not source.keys() & target.keys()
-        assert source | target == json.loads((archive / "keys.json").read_text())
+    expected = json.loads((archive / "keys.json").read_text())
+    assert target and sorted([*source, *target]) == sorted(expected)
+    for key, (kind, time_ms, value) in (source | target).items():
+        old_kind, old_ms, old_value = expected[key]
+        assert (kind, value) == (old_kind, old_value)
+        assert time_ms >= old_ms > 0 or time_ms == old_ms, "a move may only lengthen a TTL"
 
 
 def running(cluster: Cluster, code: Path, *node_ids: int) -> Cluster:
