@@ -6,13 +6,17 @@ import subprocess
 import sys
 from contextlib import redirect_stderr, redirect_stdout
 from tempfile import TemporaryFile
+from unittest.mock import patch
 
-from respraft.cli.main import main
+from respraft.cli import main as program
 from tests.integration import forked
 from tests.integration.cluster import REPOSITORY, Cluster
 
 _TIMEOUT_S = 280
 """A command that hangs is killed before pytest ends the whole run."""
+
+_PARSER = program.make_parser()
+"""To make it takes longer than most commands do."""
 
 
 def respraft(*words: object, **environment: str) -> subprocess.CompletedProcess[str]:
@@ -72,9 +76,13 @@ def address(cluster: Cluster, node_id: int) -> str:
 
 def in_process(*words: object) -> subprocess.CompletedProcess[str]:
     """Run a command in this process, which is faster. Not for `import`, which handles signals."""
-    with redirect_stdout(io.StringIO()) as stdout, redirect_stderr(io.StringIO()) as stderr:
+    with (
+        patch.object(program, "make_parser", lambda: _PARSER),
+        redirect_stdout(io.StringIO()) as stdout,
+        redirect_stderr(io.StringIO()) as stderr,
+    ):
         try:
-            code = main([*map(str, words)])
+            code = program.main([*map(str, words)])
         except SystemExit as ended:
             code = int(ended.code or 0)
     return subprocess.CompletedProcess([*map(str, words)], code, stdout.getvalue(), stderr.getvalue())

@@ -1,5 +1,7 @@
 """The lists of `tests/stages.py` name tests that exist, and leave a part of each subject in CI."""
 
+import re
+
 import pytest
 
 from tests import stages
@@ -27,6 +29,15 @@ def test_each_entry_names_tests() -> None:
 
 def test_the_test_that_stands_in_for_a_drill_runs_in_ci() -> None:
     assert stages.left_to_release(stages.RELEASE.values()) == set()
+
+
+def test_no_test_of_a_guarantee_is_shortened() -> None:
+    section = (REPOSITORY / "docs/testing.md").read_text(encoding="utf-8").partition("\n## Before 1.0\n")[2]
+    names = re.findall(r"`(test_\w+)`", section.partition("\n## ")[0])
+    assert names
+    for entry in (*stages.RELEASE, *stages.SAMPLED):
+        path, _, function = entry.partition("::")
+        assert not [name for name in names if function in ("", name) and exists(f"{path}::{name}")]
 
 
 @pytest.mark.parametrize(("cases", "kept"), [(1, 1), (8, 2), (9, 3)])
