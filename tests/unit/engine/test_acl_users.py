@@ -17,7 +17,7 @@ from respraft.resp.replies import NULL_ARRAY, OK
 from respraft.server.commands.table import COMMANDS
 from tests.unit.commands.keyspace import Keyspace
 
-DENIED = "this user has no permissions to"
+DENIED = " permissions to "
 
 
 @pytest.fixture
@@ -102,13 +102,14 @@ def test_reads_of_a_transaction_are_checked_although_it_came_before_the_rules(ke
     assert done == OK
 
 
-def test_rules_mean_more_when_all_nodes_have_this_release(keyspace: Keyspace) -> None:
+def test_from_level_2_a_category_overrides_earlier_rules(keyspace: Keyspace) -> None:
+    keyspace.machine.use_level(1)
     set_user(keyspace, "alice", "on ~* +set")
     set_user(keyspace, "alice", "-@write")
     assert keyspace.apply(words("AS alice SET a x")) == OK
     keyspace.machine.use_level(2)
     set_user(keyspace, "alice", "-@write")
-    assert DENIED in refusal(keyspace.apply(words("AS alice SET a x")))
+    assert "this user has no permissions to run" in refusal(keyspace.apply(words("AS alice SET a x")))
 
 
 @pytest.mark.parametrize("wrapped", ["RAFT.IF a 0 SET b x", "RAFT.ONCE me 1 SET b x"])
@@ -121,7 +122,9 @@ def test_a_script_runs_with_the_access_of_its_user(keyspace: Keyspace) -> None:
     set_user(keyspace, "alice", "on ~a* +@all")
     script = b"return redis.call('set', ARGV[1], 'x')"
     assert keyspace.apply([AS, b"alice", b"EVAL", script, b"0", b"a"]) == OK
-    assert "can't access" in refusal(keyspace.apply([AS, b"alice", b"EVAL", script, b"0", b"b"]))
+    assert "No permissions to access a key" in refusal(
+        keyspace.apply([AS, b"alice", b"EVAL", script, b"0", b"b"])
+    )
     assert keyspace.apply([b"EVAL", script, b"0", b"b"]) == OK
 
 
