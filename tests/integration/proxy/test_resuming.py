@@ -1,5 +1,6 @@
 """A connection changes its node at chosen moments. Its client sees what a direct client sees, or a close."""
 
+import os
 import random
 import re
 import socket
@@ -286,7 +287,7 @@ def hung_link(at, commands, kind=wire.DATA):
     probe, link = at.socket(port), at.socket(port)
     probe.sendall(wire.GREETING + frame(wire.PROBE, bytes(16)))
     history = wire.decode_status(probe.recv(1000)[wire.TO_PROXY.size :]).history
-    hello = wire.Hello(bytes(16), b"%16d" % link.fileno(), 1, history, True, False, False, 0, 0, 0, b"", None)
+    hello = wire.Hello(bytes(16), os.urandom(16), 1, history, True, False, False, 0, 0, 0, b"", None)
     hello = msgspec.structs.replace(hello, version=wire.VERSION)
     link.sendall(wire.GREETING + frame(wire.HELLO, wire.encode(hello)) + frame(kind, commands))
     return link
