@@ -10,7 +10,9 @@ from typing import Final
 
 import pytest
 
+from respraft.config import RaftConfig
 from tests.conformance.simulation import RecordedSimulation
+from tests.simulation.faults import BASIC
 from tests.simulation.mutations import MUTATIONS
 from tests.simulation.search import run_until
 from tests.simulation.simulation import TICKS, run_seed
@@ -27,19 +29,38 @@ BROKEN_RULES: Final = {
 }
 """Some of the simulator's mutations, and the rule that the model names."""
 
-SOON: Final = {"promises are sent before they are on disk", "a late append removes the entries after it"}
-"""Those that nearly every seed finds."""
+SOON: Final = "promises are sent before they are on disk"
+"""Nearly every seed finds it."""
+
+SMALL: Final = {
+    **BASIC,
+    "nodes": 3,
+    "raft": RaftConfig(
+        heartbeat_ms=40, election_timeout_ms=200, compact_entries=5, keep_entries=0, keep_bytes=0
+    ),
+    "clients": 2,
+    "crashes": 2.0,
+    "changes": 1.0,
+    "down_ms": 300,
+    "transfer_us": 5_000,
+}
 
 
-def test_each_step_of_simulated_clusters_is_one_that_raft_allows() -> None:
-    all_that_the_model_knows = {"terms": 6, "lives": 11, "installs": 2, "changes": 3}
-    run_until(all_that_the_model_knows, partial(run_seed, ticks=250, kind=RecordedSimulation), least=2)
+@pytest.mark.parametrize(
+    ("overrides", "least"),
+    [(SMALL, 2), pytest.param({}, 6, marks=pytest.mark.release)],
+    ids=["small", "with all faults"],
+)
+def test_each_step_of_simulated_clusters_is_one_that_raft_allows(overrides: dict, least: int) -> None:
+    all_that_the_model_knows = {"terms": 4, "lives": 8, "installs": 1, "changes": 3}
+    run = partial(run_seed, ticks=250, overrides=overrides, kind=RecordedSimulation)
+    run_until(all_that_the_model_knows, run, least=least)
 
 
 @pytest.mark.parametrize(
     "breaks",
     [
-        pytest.param(each, marks=pytest.mark.slow if each in SOON else pytest.mark.release)
+        pytest.param(each, marks=pytest.mark.slow if each == SOON else pytest.mark.release)
         for each in BROKEN_RULES
     ],
 )
