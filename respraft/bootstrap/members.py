@@ -23,6 +23,7 @@ from respraft.raft.configuration import Configuration
 from respraft.raft.message import NOBODY, NodeId
 from respraft.raft.ready import NotLeader, TransferRefused
 from respraft.replica.answer import Answer, Refusal
+from respraft.replica.membership.addresses import vacant_host
 from respraft.replica.membership.conf_change import (
     Action,
     AddMember,
@@ -32,7 +33,6 @@ from respraft.replica.membership.conf_change import (
     RemoveMember,
 )
 from respraft.replica.membership.reconfiguration import ChangeDone
-from respraft.replica.membership.relisted import vacant_host
 from respraft.resp.errors import ReplyError, no_leader
 from respraft.resp.replies import OK, Reply, SimpleString
 from respraft.runtime.deferred import Deferred

@@ -193,7 +193,7 @@ class Collector:
     def _set_view(self, view: NodeView) -> None:
         metrics.FEATURE_LEVEL.labels("used").set(view.level)
         metrics.FEATURE_LEVEL.labels("supported").set(view.level_max)
-        is_current = view.takes_part and view.id not in self._server.replica.lag.learners()
+        is_current = view.takes_part and view.id not in self._server.replica.membership.learners()
         metrics.WRITES_BLOCKED.labels("disk_full").set(is_current and bool(view.full_disks))
         metrics.WRITES_BLOCKED.labels("client_pause").set(view.pause_ms > 0)
         metrics.UNLOADABLE_ITEMS.set(view.unloadable_items)
@@ -223,7 +223,7 @@ class Collector:
 
     def _set_lags(self) -> None:
         metrics.LEARNER_LAG_SECONDS.clear()
-        learners = self._server.replica.lag.learners()
+        learners = self._server.replica.membership.learners()
         nodes = self._server.stats.reports() if learners else ()
         for each in learners:
             found_ms = lag_ms(nodes, each)

@@ -21,7 +21,6 @@ import secrets
 import shutil
 import sys
 import time
-from collections import deque
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Final, NoReturn
@@ -34,6 +33,7 @@ from respraft.config.secrets import SecretFile
 from respraft.net.certificates import certificates_of
 from respraft.net.resolver import NameCheck
 from respraft.net.tls import ToPeers
+from respraft.node.defects import Defects
 from respraft.node.disk_probe import DiskProbes
 from respraft.node.driver import Driver
 from respraft.node.fatal import die_in_doubt, die_of_log, die_of_state
@@ -137,7 +137,7 @@ class ConsensusNode[M: Machine]:
         self._refusal_logged_s = 0.0
         self._has_driver = False  # `listen` has created driver, network and states.
         self._closing: asyncio.Task[None] | None = None  # Closes a node that has failed.
-        self._defects: deque[Exception] = deque(maxlen=1)  # The last one of the node's threads.
+        self._defects = Defects()  # Of the node's threads.
         self.callers: Final = Callers(time.monotonic)
         self.when_refused: Callable[[NodeId], None] = lambda _peer: None
         """Is called whenever the node at a peer's address refuses this one."""
@@ -184,7 +184,6 @@ class ConsensusNode[M: Machine]:
                 config, self.certificates, self.replica, log_store, self._needs_login
             )
             self.replica.membership.needs_names = self.needs_names
-            self.replica.membership.is_claimed = self._is_claimed
             stored = self.replica.status().applied_configuration
             self._known_ids = {each.id for each in config.cluster.members} | (
                 stored.ids() if stored else set()
@@ -230,7 +229,7 @@ class ConsensusNode[M: Machine]:
             log=data_dir / File.LOG,
             state=data_dir / File.STATES,
             flush=self._flush_under_way,
-            report_defect=self._defects.append,
+            report_defect=self._defects.report,
         )
         self._has_driver = True
         if self.config.peer.listen:
@@ -266,7 +265,7 @@ class ConsensusNode[M: Machine]:
             lambda: self._keep_house(self.replica.status(), self._connected()),
             self._rollback_note.update,
             self.trust.save,
-            self._raise_defect,
+            self._defects.raise_last,
         ]
 
     def fail_of_storage(self) -> None:
@@ -506,8 +505,7 @@ class ConsensusNode[M: Machine]:
         except BaseException:
             store.close()
             raise
-        store.reclaimer.report_defect = self._defects.append
-        store.reclaimer.start()
+        store.reclaimer.start(self._defects.report)
         store.allow_blob_files()
         return ThreadedStateStore(store, ahead=ReadAhead(store.get_many), waits=DiskWaits(self._keep_alive))
 
@@ -583,14 +581,6 @@ class ConsensusNode[M: Machine]:
     def _take_group_link(self, link: GroupLink) -> None:
         self.serve_group(link)
 
-    def _is_claimed(self) -> bool:
-        """A listed caller does not count: it may just have formed the cluster that this node waits for."""
-        listed = [each.id for each in self.config.cluster.members]
-        return any(
-            (each.cluster_id, each.sought) == (self.cluster_id, self.node_id) and each.node_id not in listed
-            for each in self.callers.present()
-        )
-
     def _note_caller(self, caller: Caller) -> None:
         self.callers.note(caller if self.needs_names() else replace(caller, is_trusted=True))
 
@@ -631,10 +621,6 @@ class ConsensusNode[M: Machine]:
         self._probes.stop()
         await self.network.close()
         await self.states.close()
-
-    def _raise_defect(self) -> None:
-        if self._defects:
-            raise self._defects.pop()
 
     def _observe_disk(self) -> None:
         """Let the sizes of state, log and disk decide how much log is kept."""

@@ -469,7 +469,7 @@ class StateThread(States, SnapshotOwner):
     def _snapshot_to_send(self, peer: NodeId) -> _Snapshot:
         """Return the snapshot that other peers are being sent if the log reaches back to it, or a new one."""
         status, snapshot = self._replica.status(), self._shared
-        learners = set(self._replica.lag.learners())
+        learners = set(self._replica.membership.learners())
         may_be_old = peer not in learners and not learners.isdisjoint(self._sending)
         if snapshot is None or snapshot.index + 1 < status.raft.first_index or may_be_old:
             index = status.applied_index

@@ -34,11 +34,6 @@ class Lag:
         self._marks: list[tuple[Index, int]] = []  # Both the indexes and the times rise.
         self._complete_ms: dict[NodeId, float] = {}
 
-    def learners(self) -> list[NodeId]:
-        """Return the members without a vote."""
-        quorum = self._core.quorum
-        return [each for each in quorum.incarnations if each not in quorum.voters]
-
     def ask(self) -> None:
         """Ask for a mark."""
         core = self._core

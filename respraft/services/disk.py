@@ -228,7 +228,7 @@ def disk_watch_of(node: ConsensusNode[KeyspaceMachine], pins: Callable[[], Seque
         reported=node.machine.reported_disks,
         has_live_report=lambda: node.machine.has_live_report(node.node_id, node.replica.log_time_ms),
         is_gone=partial(is_gone, node.replica),
-        is_learner=lambda: node.node_id in node.replica.lag.learners(),
+        is_learner=lambda: node.node_id in node.replica.membership.learners(),
         write_ms=lambda: node.log_store.status().fsync_us_recent / 1000,
         make_room=lambda room: make_room(pins(), node.states.path, room),
     )

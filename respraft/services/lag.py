@@ -59,6 +59,7 @@ class LagWatch(Service):
     def __init__(self, node: ConsensusNode[Any]) -> None:
         self._node = node
         self._lag = node.replica.lag
+        self._learners = node.replica.membership.learners
         self._noted_ms: dict[NodeId, float] = {}  # By an earlier process, on the monotonic clock.
         self._has_note = self._is_measuring = False
         self._writing = asyncio.Lock()
@@ -82,7 +83,7 @@ class LagWatch(Service):
     def _lags(self) -> dict[NodeId, float]:
         """Return the known lags of the learners, and that of this node."""
         own, lags = self._node.node_id, {}
-        for each in (own, *self._lag.learners()):
+        for each in (own, *self._learners()):
             complete_ms = self._lag.complete_ms(each)
             if each == own:
                 complete_ms = max(complete_ms, self._node.replica.fresh_ms)
@@ -94,12 +95,12 @@ class LagWatch(Service):
 
     def _look(self, jobs: Jobs) -> None:
         """A cluster without learners has no timers for this."""
-        if not self._is_measuring and (self._has_note or self._lag.learners()):
+        if not self._is_measuring and (self._has_note or self._learners()):
             self._is_measuring = True
             jobs.run(partial(jobs.during, self._ask, partial(repeat, NOTE_S, self._write)))
 
     async def _ask(self) -> None:
-        while self._lag.learners():
+        while self._learners():
             self._node.driver.wake()
             self._lag.ask()
             await asyncio.sleep(ASK_S)
@@ -108,7 +109,7 @@ class LagWatch(Service):
 
     async def _write(self) -> None:
         directory, now_ms = self._node.config.node.data_dir, time.time() * 1000
-        noted = {each: int(now_ms - ms) for each, ms in self._lags().items() if self._lag.learners()}
+        noted = {each: int(now_ms - ms) for each, ms in self._lags().items() if self._learners()}
         noted |= _boot_ms() if noted else {}
         if noted or self._has_note:
             self._has_note = bool(noted)

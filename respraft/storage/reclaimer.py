@@ -143,12 +143,13 @@ class Reclaimer:
         self._is_idle = False
         self._stopped = threading.Event()
         self._threads = ThreadPoolExecutor(1, thread_name_prefix="respraft-state-compaction")
-        self.report_defect: Callable[[Exception], None] = lambda _defect: None
-        """Gets an unexpected exception of the thread, which then goes on."""
-        self._looker = threading.Thread(target=self._run, name="respraft-reclaim", daemon=True)
+        self._looker: threading.Thread | None = None
 
-    def start(self) -> None:
-        """Compact in the background from now on."""
+    def start(self, report_defect: Callable[[Exception], None]) -> None:
+        """Compact in the background from now on. `report_defect` gets each unexpected exception."""
+        self._looker = threading.Thread(
+            target=self._run, args=(report_defect,), name="respraft-reclaim", daemon=True
+        )
         self._looker.start()
 
     def note_idle(self) -> None:
@@ -163,7 +164,7 @@ class Reclaimer:
         """Cancel a running compaction. Afterwards the database can only be closed."""
         self.stop()
         self._database.cancel_all_background(False)  # To wait here would hold the GIL.
-        if self._looker.is_alive():
+        if self._looker is not None and self._looker.is_alive():
             self._looker.join()
         self._threads.shutdown()
 
@@ -341,7 +342,7 @@ class Reclaimer:
         with self._saving:
             _save(self._path, self._spans())
 
-    def _run(self) -> None:
+    def _run(self, report_defect: Callable[[Exception], None]) -> None:
         wait_s = LOOK_S
         while not self._stopped.wait(wait_s):
             try:
@@ -355,7 +356,7 @@ class Reclaimer:
                 if type(error) is not Exception and not isinstance(
                     error, OSError
                 ):  # rocksdict raises a bare one.
-                    self.report_defect(error)
+                    report_defect(error)
 
     def _take_plan(self, now_s: float) -> ReclaimPlan | None:
         if not self._waiting:

@@ -186,7 +186,7 @@ class FullDiskSimulation(Simulation):
             name in self._reports
             and self._ends_ms[name] <= node.replica.log_time_ms
             and self._free.get(node.id, ROOMY) < RESERVE
-            and node.id not in node.replica.lag.learners()
+            and node.id not in node.replica.membership.learners()
             and not watch.awaits_answer
         )
         told = watch.told
@@ -196,7 +196,7 @@ class FullDiskSimulation(Simulation):
             self.counts["expired reports repeated"] += 1
 
     def _is_learner(self, node):
-        if node.id not in node.replica.lag.learners():
+        if node.id not in node.replica.membership.learners():
             return False
         self.counts["full learners"] += self._free.get(node.id, ROOMY) < RESERVE
         return not (self._learners_report and self._fills)

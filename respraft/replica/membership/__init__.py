@@ -3,5 +3,5 @@
 * `bootstrap`: forms a cluster
 * `membership`, `rollback_check`: which peers a node accepts
 * `conf_change`, `reconfiguration`: change the members
-* `addresses`, `relisted`: where to dial each peer
+* `addresses`: where to dial each peer
 """

@@ -13,8 +13,8 @@ A node is in one of these states:
   connects to nobody, and tells its clients.
 
 The node connects to the members of the newest configuration in its log, and of the committed one while the
-newest may still be replaced. It also connects to nodes that its log may lack (`addresses.py`). After a start,
-it tries the addresses of `cluster.members`, too (`relisted.py`).
+newest may still be replaced. It also connects to nodes that its log may lack, and after a start it tries the
+addresses of `cluster.members` (`addresses.py`).
 
 Changes of the membership are in `reconfiguration.py`. This module sends and receives their messages.
 """
@@ -25,7 +25,6 @@ from typing import Final
 
 from respraft.config import Config
 from respraft.raft.configuration import Configuration, Member
-from respraft.raft.membership import ChangeRefused
 from respraft.raft.message import (
     COUNT_MAX,
     NOBODY,
@@ -52,9 +51,8 @@ from respraft.replica.membership.bootstrap import (
     PeerIdentity,
     check_peer,
 )
-from respraft.replica.membership.conf_change import Action, RemoveMember, outcome_of, wanted_members
+from respraft.replica.membership.conf_change import Action, RemoveMember, outcome_of
 from respraft.replica.membership.reconfiguration import Asker, Reconfigurator
-from respraft.replica.membership.relisted import Relisted
 from respraft.replica.message import AdminRequest, AdminResponse, ForwardRefusal
 from respraft.replica.status import Identity, ReplicaMessage
 
@@ -117,11 +115,7 @@ class Membership:
         self._listed = identity.node_id in listed
         self._contacts = listed if self._listed else {}
         own = listed.get(identity.node_id)
-        self._relisted = Relisted(
-            {node_id: peer for node_id, peer in listed.items() if node_id != identity.node_id},
-            self._possible_members(),
-            has_moved=own == config.announced[0] and own != self.own_address[0],
-        )
+        has_moved = own == config.announced[0] and own != self.own_address[0]
         self._looks_first = bool(config.cluster.join)  # For a cluster that exists, before it forms one.
         self._asker = Asker(
             identity.start_counter, park_ms=config.client.park_ms, resend_ms=config.raft.election_timeout_ms
@@ -129,7 +123,7 @@ class Membership:
         self._reconfigurator = Reconfigurator(core, self._respond)
         self.linked: dict[NodeId, PeerIdentity] = {}
         """The peers to which this node is connected."""
-        self._peer_addresses = PeerAddresses(core)
+        self._peer_addresses = PeerAddresses(core, listed, has_moved=has_moved)
         self._dialled: tuple[object, ...] = ()  # What `_addresses` was computed from.
         self._addresses: dict[NodeId, str] = {}  # The nodes to connect to.
         self._answers: list[Answer] = []
@@ -374,7 +368,6 @@ class Membership:
             self._removed_leader,
             self.removed and self._core.role is not Role.LEADER,
             self._peer_addresses.chosen(),
-            self._relisted.addresses,
         )
         before = self._dialled
         if before and all(now is was or now == was for now, was in zip(made_from, before, strict=True)):
@@ -398,12 +391,6 @@ class Membership:
         linked = self.linked.get(peer.node_id)
         return linked is not None and linked.incarnation == peer.incarnation
 
-    def _possible_members(self) -> Configuration | None:
-        """Return the members of all configurations that may still count, with their newest addresses."""
-        known = self._core.configurations.known()
-        members = {member.id: member for each in known for member in each.members}
-        return Configuration(tuple([members[node_id] for node_id in sorted(members)])) if known else None
-
     def _targets(self) -> dict[NodeId, str]:
         if self.removed and self._core.role is not Role.LEADER:
             return {}
@@ -412,7 +399,6 @@ class Membership:
             targets[self._removed_leader] = self._addresses[self._removed_leader]
         targets.update(self._peer_addresses.chosen())
         targets.update({member.id: member.peer for member in self._reconfigurator.invited.values()})
-        targets.update(self._relisted.addresses)
         targets.pop(self._node_id, None)
         return dict(sorted(targets.items()))
 
@@ -434,16 +420,14 @@ class Membership:
             return Refusal.NO_CLUSTER
         return self._asker.ask(client, action, now_ms, timeout_ms)
 
-    def would_accept(self, action: Action) -> bool:
-        """Tell whether this node leads, and would begin this change now."""
-        core = self._core
-        if core.role is not Role.LEADER or core.configuration is None:
-            return False
-        try:
-            core.check_change(wanted_members(core.configuration, action))
-        except ChangeRefused:
-            return False
-        return True
+    def learners(self) -> list[NodeId]:
+        """Return the members without a vote."""
+        quorum = self._core.quorum
+        return [each for each in quorum.incarnations if each not in quorum.voters]
+
+    def would_remove(self, node_id: NodeId) -> bool:
+        """See `Reconfigurator.would_remove`."""
+        return self._reconfigurator.would_remove(node_id)
 
     def on_request(self, request: AdminRequest, now_ms: float) -> None:
         """Carry out a change that a node asks for, if this node leads."""
@@ -456,14 +440,8 @@ class Membership:
     def tick(self, now_ms: float) -> None:
         """Check all timeouts."""
         self._reconfigurator.tick(now_ms)
-        if self._relisted.others and (stored := self._possible_members()) is not None:
-            self._relisted.tick(
-                now_ms,
-                stored,
-                self.linked,
-                has_leader=self._core.leader == self._node_id or self._core.leader in self.linked,
-            )
-        self._peer_addresses.tick(now_ms, self.linked, self._relisted.addresses)
+        has_leader = self._core.leader == self._node_id or self._core.leader in self.linked
+        self._peer_addresses.tick(now_ms, self.linked, has_leader=has_leader)
         if self._asker.asked:
             self._answers += self._asker.tick(now_ms)
 

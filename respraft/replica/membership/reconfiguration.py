@@ -59,6 +59,7 @@ from respraft.replica.membership.conf_change import (
     DemoteMember,
     NotCaughtUp,
     PromoteMember,
+    RemoveMember,
     StillAlive,
     Unreachable,
     added_member,
@@ -278,6 +279,16 @@ class Reconfigurator:
         else:
             self._try(invited, linked)
 
+    def would_remove(self, node_id: NodeId) -> bool:
+        """Tell whether this node leads, and would begin to remove a member now."""
+        if self._core.role is not Role.LEADER or (configuration := self._core.configuration) is None:
+            return False
+        try:
+            self._check(configuration, RemoveMember(node_id), None)
+        except ChangeRefused:
+            return False
+        return True
+
     def linked(self, linked: Mapping[NodeId, PeerIdentity]) -> None:
         """Carry out the actions whose new members are all connected now."""
         self._enter_term()
@@ -323,7 +334,7 @@ class Reconfigurator:
         node_id = known.id if known is not None else next_id(configuration, tuple(self.invited))
         return AddMember(replace(action.member, id=node_id), action.replaces)
 
-    def _check(self, configuration: Configuration, action: Action, change_id: ChangeId) -> None:
+    def _check(self, configuration: Configuration, action: Action, change_id: ChangeId | None) -> None:
         """Raise ChangeRefused if the change is not allowed, before new members are connected."""
         if isinstance(action, PromoteMember):
             member = configuration.member(action.id)

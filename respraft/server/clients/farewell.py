@@ -18,7 +18,6 @@ from typing import Any, Final, Protocol
 
 from respraft.node.node import ConsensusNode
 from respraft.raft.message import NodeId
-from respraft.replica.membership.conf_change import RemoveMember
 from respraft.runtime.bus import Send
 from respraft.runtime.jobs import Tasks
 from respraft.runtime.services import Service
@@ -91,7 +90,7 @@ class Farewell(Service):
     def on_bus_message(self, sender: NodeId, data: bytes) -> None:
         kind, node_id = data[:1], int(data[1:])
         if kind == CHECK:
-            is_allowed = self._node.replica.membership.would_accept(RemoveMember(node_id))
+            is_allowed = self._node.replica.membership.would_remove(node_id)
             self._tell(sender, ALLOWED if is_allowed else REFUSED, node_id)
         elif kind == ALLOWED and node_id in self._awaited:
             self._tell(node_id, LEAVE, node_id)

@@ -61,7 +61,8 @@ class Remote(Service):
         """A learner is awaited for the sake of its own clients, unless it could not serve them either."""
         health, lag = self._node.replica.health, self._node.replica.lag
         lags = not health.is_ready(peer) and time.monotonic() * 1000 - lag.complete_ms(peer) > STALL_MS
-        return peer not in lag.learners() or not (lags or health.problem_of(peer) == SILENT)
+        is_learner = peer in self._node.replica.membership.learners()
+        return not (is_learner and (lags or health.problem_of(peer) == SILENT))
 
     def _report_commit(self, follower: NodeId) -> None:
         self._node.driver.wake()

@@ -41,6 +41,7 @@ from msgspec import Meta
 from respraft import version
 from respraft.bootstrap.members import voters_of
 from respraft.keyspace.connection_records import ROWS_PREFIX
+from respraft.node.defects import Defects
 from respraft.node.node import ConsensusNode
 from respraft.node.startup import KEY_OF_FORMAT
 from respraft.raft.message import NOBODY, Index, NodeId
@@ -122,7 +123,8 @@ class Digests:
         self._parts: deque[_Part] = deque()
         self._thread: threading.Thread | None = None
         self._closing = threading.Event()
-        self._failure: Exception | None = None
+        self.defects = Defects()
+        """Each has left a part without a digest."""
         self.rested_s = 0.0
         """The monotonic time at which the last part would have ended without a hurry."""
         self.weight = 0
@@ -153,12 +155,6 @@ class Digests:
             self._thread.join()
         self._parts.clear()
 
-    def raise_failure(self) -> None:
-        """Raise the exception of a defect that has left a part without a digest, once."""
-        failure, self._failure = self._failure, None
-        if failure is not None:
-            raise failure
-
     def _start(self) -> None:
         self._thread = threading.Thread(
             target=self._run, args=(self._parts[0],), name="respraft-digest", daemon=True
@@ -171,7 +167,8 @@ class Digests:
         except StorageFailed:
             digest, following = UNREADABLE, b""
         except Exception as error:
-            digest, following, self._failure = b"", b"", error
+            digest, following = b"", b""
+            self.defects.report(error)
         with contextlib.suppress(RuntimeError):  # The event loop is closed.
             self._loop.call_soon_threadsafe(self._done, digest, following)
 
@@ -365,7 +362,7 @@ class ConsistencyCheck(Service):
         self._was_wrong = state.state_is_wrong
         if not state.state_is_wrong:
             self._transfers = 0
-            self._digests.raise_failure()
+            self._digests.defects.raise_last()
             self._begin_if_due()
         elif state.raft.leader == node.node_id:
             await node.hand_over(successor(node.node_id, voters_of(node), self._transfers))

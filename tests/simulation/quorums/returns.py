@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from respraft.raft.clock import PATIENCE_MS
 from respraft.replica.health import RECOVERY_MS
-from respraft.replica.membership.relisted import TRY_MS
+from respraft.replica.membership.addresses import TRY_MS
 from tests.simulation.node import SimulatedNode
 from tests.simulation.simulation import ELECTION_TIMEOUTS
 

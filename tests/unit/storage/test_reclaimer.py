@@ -164,7 +164,7 @@ def test_a_store_can_be_closed_during_a_compaction(tmp_path: Path) -> None:
     with open_store(tmp_path) as store:
         for seed in range(3):
             change(store, rows(b"a", 100, 20_000, seed))
-        store.reclaimer.start()
+        store.reclaimer.start(print)
     with open_store(tmp_path) as store:
         reclaim(store)
         assert dict(store.iterate(b"", END)) == rows(b"a", 100, 20_000, 2) and size_of(tmp_path) < 3 * MIB

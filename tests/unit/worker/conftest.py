@@ -13,7 +13,7 @@ from tests.unit.worker import jobs
 @pytest.fixture
 def store(tmp_path):
     rocks = RocksStateStore(tmp_path / "state", write_buffer_bytes=8 << 20, block_cache_bytes=1 << 20)
-    rocks.reclaimer.start()
+    rocks.reclaimer.start(print)
     with contextlib.closing(ThreadedStateStore(rocks)) as threaded:
         yield threaded
 

@@ -14,9 +14,9 @@ from respraft.raft.message import (
     VoteResponse,
 )
 from respraft.raft.ready import Role
+from respraft.replica.membership.addresses import TRY_MS
 from respraft.replica.membership.bootstrap import PeerIdentity
 from respraft.replica.membership.conf_change import AddMember, MoveMember, RemoveMember
-from respraft.replica.membership.relisted import TRY_MS
 from respraft.resp.replies import OK
 from tests.unit.replica.cluster import Cluster
 from tests.unit.replica.membership.test_membership import change, member
