@@ -15,6 +15,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
+from respraft.daemon.storing import while_storing
 from respraft.engine.acl.users import DEFAULT
 from respraft.resp.errors import ReplyError
 from respraft.runtime.jobs import Jobs, retry, until
@@ -69,7 +70,8 @@ class ChangedLogins(Service):
     @property
     def unready(self) -> str:
         is_busy = self._server.accounts.has_new_password and not self._has_failed
-        return "stores its changed password" if is_busy and self._server.replica.leader else ""
+        replica = self._server.replica
+        return while_storing(replica, "stores its changed password") if is_busy and replica.leader else ""
 
     @property
     def users(self) -> list[bytes]:

@@ -15,6 +15,7 @@ from respraft.daemon import systemd
 from respraft.daemon.changed_logins import ChangedLogins
 from respraft.daemon.configured_users import ConfiguredUsers
 from respraft.daemon.lifecycle import Lifecycle
+from respraft.daemon.storing import while_storing
 from respraft.engine.catalog.definition import Args
 from respraft.logs import printable
 from respraft.resp.errors import ReplyError, quoted
@@ -56,7 +57,9 @@ class ConfiguredState(Service):
 
     @property
     def unready(self) -> str:
-        return "" if self.opened.is_set() else "stores the users and settings of its redis.conf"
+        if self.opened.is_set():
+            return ""
+        return while_storing(self._server.replica, "stores the users and settings of its redis.conf")
 
     async def _let_clients_in(self) -> None:
         node = self._server.node
