@@ -95,28 +95,29 @@ RELEASE: Final = {
 """Drills that are left to the stage `release`, each with the shorter tests of the same code that CI runs."""
 
 SAMPLED: Final = {
-    "benchmarks/tests/test_applications.py::test_each_row_has_its_effect": 1 / 4,
-    "tests/compat/idioms/test_idioms.py::test_on_redis": 1 / 8,
-    "tests/compat/idioms/test_idioms.py::test_on_respraft": 1 / 4,
-    "tests/compat/test_redis_cluster.py::test_random_sequences_get_the_replies_of_redis_cluster": 1 / 6,
-    "tests/integration/test_access_routes.py::test_a_rule_with_the_name_of_a_command_holds_everywhere": 1 / 4,
-    "tests/integration/test_library_examples.py::test_a_machine_is_deterministic_and_the_same_on_all_nodes": 1
-    / 3,
+    "benchmarks/tests/test_applications.py::test_each_row_has_its_effect": 4,
+    "tests/compat/idioms/test_idioms.py::test_on_redis": 8,
+    "tests/compat/idioms/test_idioms.py::test_on_respraft": 4,
+    "tests/compat/test_redis_cluster.py::test_random_sequences_get_the_replies_of_redis_cluster": 6,
+    "tests/integration/test_access_routes.py::test_a_rule_with_the_name_of_a_command_holds_everywhere": 4,
     "tests/integration/test_library_examples.py::"
-    "test_three_programs_share_their_state_and_end_with_their_input": 1 / 4,
-    "tests/integration/test_manual_procedures.py::test_a_disk_is_replaced_however_the_cluster_was_formed": 1
-    / 3,
-    "tests/integration/test_wire.py::test_random_pipelines_get_the_replies_of_redis": 1 / 4,
-    "tests/project/test_alert_targets.py::test_each_situation_has_its_alerts": 1 / 4,
-    "tests/unit/commands/test_ranking.py::test_neighbours_are_the_nearest_and_no_cache_changes_a_byte": 1 / 3,
-    "tests/unit/commands/test_search.py::test_queries_agree_with_a_filter_under_churn": 1 / 4,
-    "tests/unit/commands/test_stream_options.py::test_random_sequences_get_the_replies_of_redis": 1 / 4,
-    "tests/unit/engine/test_twins.py::test_twins_agree": 1 / 3,
+    "test_a_machine_is_deterministic_and_the_same_on_all_nodes": 3,
+    "tests/integration/test_library_examples.py::"
+    "test_three_programs_share_their_state_and_end_with_their_input": 4,
+    "tests/integration/test_manual_procedures.py::test_a_disk_is_replaced_however_the_cluster_was_formed": 3,
+    "tests/integration/test_wire.py::test_random_pipelines_get_the_replies_of_redis": 4,
+    "tests/project/test_alert_targets.py::test_each_situation_has_its_alerts": 4,
+    "tests/unit/commands/test_ranking.py::test_neighbours_are_the_nearest_and_no_cache_changes_a_byte": 3,
+    "tests/unit/commands/test_search.py::test_queries_agree_with_a_filter_under_churn": 4,
+    "tests/unit/commands/test_stream_options.py::test_random_sequences_get_the_replies_of_redis": 4,
+    "tests/unit/engine/test_twins.py::test_twins_agree": 3,
     "tests/unit/keyspace/test_caches.py::"
-    "test_evictions_flushes_and_undone_transactions_change_no_reply_and_no_row": 1 / 3,
+    "test_evictions_flushes_and_undone_transactions_change_no_reply_and_no_row": 3,
+    "tests/unit/lua/test_operands.py::test_a_slow_step_soon_reaches_the_limit": 3,
+    "tests/unit/raft/test_random_runs.py::test_random_runs_keep_the_invariants": 4,
 }
-"""Sweeps over seeds, sizes or many similar cases, each with the share that CI runs. The stage `release` has
-the other cases. A case that is marked `quick` always runs."""
+"""Sweeps over seeds, sizes or many similar cases, each with a number: CI runs one in so many cases, and the
+stage `release` the others. A case that is marked `quick` always runs."""
 
 
 def left_to_release(names: Iterable[str]) -> set[str]:
@@ -134,5 +135,5 @@ def left_to_release(names: Iterable[str]) -> set[str]:
             sweeps.setdefault(function, []).append(name)
     for function, cases in sweeps.items():
         cases.sort(key=lambda name: sha256(name.encode()).digest())
-        left.update(cases[ceil(len(cases) * SAMPLED[function]) :])
+        left.update(cases[ceil(len(cases) / SAMPLED[function]) :])
     return left

@@ -19,7 +19,7 @@ concurrency:
 jobs:
   test:
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 300 # With the stage `rare`.
     container:
       # .ci/tools names Debian's packages, and tests need its Redis 7.0.
       image: debian:12
@@ -43,6 +43,7 @@ jobs:
         with:
           init-shell: none
       - run: .ci/run
+        timeout-minutes: 60
       - run: .ci/run rare
         if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
 

@@ -42,7 +42,7 @@ def test_no_test_of_a_guarantee_is_shortened() -> None:
 
 @pytest.mark.parametrize(("cases", "kept"), [(1, 1), (8, 2), (9, 3)])
 def test_ci_runs_its_share_of_a_sweep_and_at_least_one_case(monkeypatch, cases: int, kept: int) -> None:
-    monkeypatch.setitem(stages.SAMPLED, "test_file.py::test_sweep", 1 / 4)
+    monkeypatch.setitem(stages.SAMPLED, "test_file.py::test_sweep", 4)
     names = [f"test_file.py::test_sweep[{number}]" for number in range(cases)]
     left = stages.left_to_release([*names, "test_file.py::test_sweep_of_another_kind"])
     assert left <= set(names) and len(left) == cases - kept
