@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from operator import attrgetter
 from typing import Final
 
-from respraft.compat import at_level
+from respraft.compat import LIVE_LEVEL_MIN, at_level
 from respraft.config.values import MIB
 from respraft.engine.long.commands import WRITE
 from respraft.monitoring.backup_findings import backup_findings
@@ -696,10 +696,10 @@ def _upgrade(cluster: Cluster) -> Iterator[Finding]:
         stays = (
             f" Until then, the feature level stays at {level}." if level < max(supported, default=0) else ""
         )
-        yield Finding(
-            Kind.UPGRADE_UNFINISHED,
-            f"An upgrade is unfinished: {versions}. Upgrade the older nodes, one at a time.{stays}",
-        )
+        advice = f"Upgrade the older nodes, one at a time.{stays}"
+        if 0 < level < LIVE_LEVEL_MIN:
+            advice = f"Upgrade no further node before the feature level is {LIVE_LEVEL_MIN}."
+        yield Finding(Kind.UPGRADE_UNFINISHED, f"An upgrade is unfinished: {versions}. {advice}")
     if holding := [node.id for node in cluster.nodes if 0 < node.held_level <= level < node.level_max]:
         yield Finding(
             Kind.UPGRADE_HELD,

@@ -1,6 +1,7 @@
 """Keeps the way back of a cluster that is held below `LIVE_LEVEL_MIN`: this release does not start there."""
 
 from contextlib import closing
+from typing import Final
 
 from respraft.compat import LIVE_LEVEL_MIN, OLDEST_LIVE_RELEASE
 from respraft.config import Config
@@ -9,15 +10,17 @@ from respraft.replica.applier import META_LEVEL
 from respraft.replica.payload import raised_level
 from respraft.replica.state_machine import META_PREFIX
 from respraft.storage.directory import DataDirectory
-from respraft.storage.interface import StartRefused
+from respraft.storage.interface import LogStore, StartRefused
 from respraft.storage.log_check import check_log, is_new
 from respraft.storage.state_files import read_stopped
 
+_READ_BYTES: Final = 4 << 20
 
-def check_hold(config: Config) -> None:
+
+def check_hold(config: Config, log_store: LogStore | None = None) -> None:
     """Refuse a hold at a level at which this release serves nobody, unless the cluster is past it already.
 
-    It changes no data, so call it before anything else does.
+    It changes no data, so call it before anything else does. `log_store` is a log outside the data directory.
 
     Raises:
         StartRefused: The hold is too low, or the data directory cannot be used.
@@ -27,13 +30,13 @@ def check_hold(config: Config) -> None:
     if not 0 < held < LIVE_LEVEL_MIN:
         return
     with closing(DataDirectory(config.node.data_dir)) as directory:
-        if is_new(directory):
-            raise StartRefused(
-                f"cluster.feature_level_max is {held}, but this release serves only from feature level "
-                f"{LIVE_LEVEL_MIN} on. Remove the setting, or raise it. Nothing was changed"
-            )
-        level = _stored_level(directory)
-    if level < LIVE_LEVEL_MIN:
+        level = _stored_level(directory, log_store)
+    if not level and not config.cluster.join:  # A node that joins has no way back to lose.
+        raise StartRefused(
+            f"cluster.feature_level_max is {held}, but this release serves only from feature level "
+            f"{LIVE_LEVEL_MIN} on. Remove the setting, or raise it. Nothing was changed"
+        )
+    if 0 < level < LIVE_LEVEL_MIN:
         raise StartRefused(
             f"the data in {directory.path} has feature level {level}, and cluster.feature_level_max holds "
             f"the cluster at {held}. This release would raise it to {LIVE_LEVEL_MIN}, which closes the way "
@@ -43,13 +46,26 @@ def check_hold(config: Config) -> None:
         )
 
 
-def _stored_level(directory: DataDirectory) -> int:
-    """Return the highest level in the state and in the log. After a crash, only the log may have a raise."""
+def _stored_level(directory: DataDirectory, log: LogStore | None) -> int:
+    """Return the highest level in the state and in the log, which alone may have it after a crash.
+
+    0: the node has no data.
+    """
     levels: set[int] = set()
 
     def see(entry: Entry) -> None:
         levels.add(raised_level(entry))
 
-    head = check_log(directory, see=see)[0].head
-    in_state = read_stopped(directory.path, head.state_number, META_PREFIX + META_LEVEL)
-    return max([int(in_state or 1), *levels])
+    if log is not None:
+        state_number, index, last_index = log.state_number(), log.first_index(), log.last_index()
+        while index <= last_index:
+            for entry in log.entries(index, last_index + 1, _READ_BYTES):
+                see(entry)
+                index += 1
+    elif is_new(directory):
+        return 0
+    else:
+        head = check_log(directory, see=see)[0].head
+        state_number, last_index = head.state_number, head.last_index
+    in_state = read_stopped(directory.path, state_number, META_PREFIX + META_LEVEL)
+    return max([int(in_state or 1), *levels]) if last_index else 0

@@ -156,7 +156,7 @@ class ConsensusNode[M: Machine]:
         self._credentials = self._polls()
         with contextlib.ExitStack() as opened:
             check_copy(config.node.data_dir)
-            check_hold(config)
+            check_hold(config, log_store)
             if log_store is None:
                 log_store = log = open_log(
                     config.node.data_dir,

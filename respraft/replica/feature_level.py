@@ -19,7 +19,8 @@ A new cluster begins at level 1, and so may old data. Below `LIVE_LEVEL_MIN`, a 
    release lie in front of that entry, so they keep their meaning.
 3. Until it has applied that entry, a node is unready, and commands wait.
 
-A lower hold stops the second step. A node that has one itself does not start (`node/held_level.py`).
+A connected peer with a lower hold stops the second step. A node that has one itself does not start
+(`node/held_level.py`), so its peers do not learn of it.
 """
 
 from collections.abc import Mapping
@@ -162,6 +163,7 @@ class LevelWait:
         if self.level == self._live and (low := [each for each in holds if 0 < holds[each] < self._live]):
             return (
                 f"node {min(low)} holds the feature level below {self._live}, where this release serves "
-                "nobody. Confirm the last upgrade first: `respraft member confirm-upgrade`"
+                "nobody. Confirm the last upgrade first: run `respraft member confirm-upgrade` with the "
+                "address of a node of the earlier release"
             )
         return "" if self._core.leader == NOBODY else "waits for the leader to raise the feature level"

@@ -184,12 +184,15 @@ def test_recover_is_named_only_if_the_nodes_miss_a_majority(
 
 
 def test_an_unfinished_upgrade_is_a_note() -> None:
-    new = [replace(node, version="0.3.0", level=2, level_max=3) for node in NODES]
-    verdict = judge([*new[:2], replace(new[2], version="0.2.0", level_max=2)])
+    new = [replace(node, version="0.9.0", level=8, level_max=9) for node in NODES]
+    mixed = [*new[:2], replace(new[2], version="0.8.0", level_max=8)]
+    verdict = judge(mixed)
     assert not verdict.findings
-    assert verdict.notes[0].startswith("An upgrade is unfinished: 0.2.0 on node 3; 0.3.0 on nodes 1 and 2.")
-    assert "the feature level is 2. It rises to 3" in judge(new).notes[0]
-    assert not judge([replace(node, level=3) for node in new]).notes
+    assert verdict.notes[0].startswith("An upgrade is unfinished: 0.8.0 on node 3; 0.9.0 on nodes 1 and 2.")
+    assert "Upgrade the older nodes" in verdict.notes[0]
+    assert "Upgrade no further node" in judge([replace(node, level=7) for node in mixed]).notes[0]
+    assert "the feature level is 8. It rises to 9" in judge(new).notes[0]
+    assert not judge([replace(node, level=9) for node in new]).notes
 
 
 def test_five_nodes_can_lose_another_one() -> None:

@@ -1,6 +1,6 @@
 """A node does not start where a hold keeps the cluster below the live level, and changes nothing there."""
 
-from contextlib import closing
+from contextlib import closing, nullcontext
 from dataclasses import replace
 from pathlib import Path
 
@@ -54,3 +54,22 @@ def test_a_hold_is_harmless_if_only_the_log_has_the_raise(tmp_path):
 def test_a_new_cluster_cannot_be_held_below_the_live_level(tmp_path):
     with pytest.raises(StartRefused, match="Remove the setting, or raise it"):
         check_hold(holding(LIVE_LEVEL_MIN - 1, tmp_path))
+
+
+@pytest.mark.parametrize("is_repaired", [False, True])
+def test_an_empty_node_joins_with_a_hold_that_is_left_over(is_repaired, tmp_path):
+    if is_repaired:
+        open_log(tmp_path, 0, "test", replaces=1).close()
+    config = holding(LIVE_LEVEL_MIN - 1, tmp_path)
+    check_hold(replace(config, cluster=replace(config.cluster, join=("127.0.0.1:7002",))))
+
+
+def test_a_log_outside_the_data_directory_tells_the_level(tmp_path):
+    config = holding(LIVE_LEVEL_MIN - 1, tmp_path / "data")
+    for level in (LIVE_LEVEL_MIN - 1, LIVE_LEVEL_MIN):
+        log_a_raise(level, tmp_path / str(level))
+        refusal = (
+            pytest.raises(StartRefused, match="Confirm first") if level < LIVE_LEVEL_MIN else nullcontext()
+        )
+        with closing(open_log(tmp_path / str(level), 1, "test")) as log, refusal:
+            check_hold(config, log)
