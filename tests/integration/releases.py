@@ -51,17 +51,6 @@ _READS: Final = {
 }
 
 
-def upgrade_from(release: str, *values: object) -> Any:
-    """Return the parameters of a live upgrade. One from before 0.8.0 runs in the stage `release`."""
-    is_old = tuple(map(int, release.split("."))) < (0, 8, 0)
-    return pytest.param(release, *values, marks=[pytest.mark.release] if is_old else [])
-
-
-def previous_code(directory: Path, parts: tuple[str, ...] = ("respraft", "conf")) -> Path:
-    """Return `code_of` the release before this one."""
-    return code_of(COMMITS[PREVIOUS], directory, parts)
-
-
 def code_of(commit: str, directory: Path, parts: tuple[str, ...] = ("respraft", "conf")) -> Path:
     """Return a directory with links to parts of a commit, which nobody may change.
 

@@ -9,7 +9,7 @@ from tests.integration.belonging.test_running_cluster import config
 from tests.integration.commands import address, done
 from tests.integration.eventually import eventually
 from tests.integration.history.feed import ask, is_compacted, written
-from tests.integration.releases import COMMITS, code_of, upgrade_from
+from tests.integration.releases import COMMITS, code_of
 
 
 def assert_ended(cluster, node_id, positions):
@@ -19,7 +19,9 @@ def assert_ended(cluster, node_id, positions):
     assert all(is_compacted(cluster, node_id, each) for each in positions)
 
 
-@pytest.mark.parametrize("release", [None, upgrade_from("0.4.0"), upgrade_from("0.5.0")])
+@pytest.mark.parametrize(
+    "release", [None, *[pytest.param(each, marks=pytest.mark.release) for each in ("0.4.0", "0.5.0")]]
+)
 def test_recover_ends_the_positions_that_the_survivor_has_and_lacks(make_cluster, tmp_path, release):
     cluster = make_cluster()
     present = cluster.nodes[1].code
