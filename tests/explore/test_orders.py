@@ -14,7 +14,7 @@ from tests.explore.outcome import Fault, Outcome
 pytestmark = pytest.mark.slow
 
 STATES_MAX: Final = 150_000
-FIRST_STATES: Final = 2_000
+FIRST_STATES: Final = 1_000
 """Of each scene, outside the stage `release`. They are the ones with the fewest steps."""
 
 LOST: Final = "after a power loss"

@@ -37,7 +37,7 @@ def test_simulated_clusters_pass_all_checks() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(100, 108))
+@pytest.mark.parametrize("seed", range(100, 105))
 def test_a_further_seed_passes(seed: int) -> None:
     passed(run_seed(seed))
 

@@ -109,12 +109,13 @@ class RestoreSimulation(Course):
         """Replace a cluster with one that is restored to any entry, or else starts empty."""
         old.end()
         self._live.remove(old)
-        new, index = self._add(old.cluster_id, 1), self.rng.choice([0, *old.log.states])
-        for state in (
-            Audit(self, self.store.copy()).restore(Target(entry=index + 1, history=old.history or "-")).states
-        ):
-            new.found_on(state.path, old.log.states[index].values)
-            self.counts["restored clusters"] += 1
+        new = self._add(old.cluster_id, 1)
+        for index in self.rng.choices([0, *old.log.states], k=5):  # Most entries are pruned.
+            target = Target(entry=index + 1, history=old.history or "-")
+            if states := Audit(self, self.store.copy()).restore(target).states:
+                new.found_on(states[0].path, old.log.states[index].values)
+                self.counts["restored clusters"] += 1
+                break
         new.boot()
         self._begin(new)
 

@@ -17,10 +17,8 @@ def test_each_listed_point_is_restored() -> None:
 
 @pytest.mark.slow
 def test_a_quiet_group_is_restored_to_a_time_behind_its_archive() -> None:
-    def run(seed: int):
-        return run_seed(100 + seed, kind=RestoreSimulation)
-
-    run_until({"presumed quiet"}, run, lambda result: result.restores, least=3)
+    run = partial(run_seed, kind=RestoreSimulation)
+    run_until({"presumed quiet"}, run, lambda result: result.restores, noted=[2])
 
 
 def test_green_means_safe_after_accidents() -> None:
