@@ -12,6 +12,7 @@ from respraft.replica.state_machine import META_PREFIX
 from respraft.storage.directory import DataDirectory
 from respraft.storage.interface import LogStore, StartRefused
 from respraft.storage.log_check import check_log, is_new
+from respraft.storage.rejoin import REJOIN_NOTE
 from respraft.storage.state_files import read_stopped
 
 _READ_BYTES: Final = 4 << 20
@@ -31,7 +32,8 @@ def check_hold(config: Config, log_store: LogStore | None = None) -> None:
         return
     with closing(DataDirectory(config.node.data_dir)) as directory:
         level = _stored_level(directory, log_store)
-    if not level and not config.cluster.join:  # A node that joins has no way back to lose.
+    joins = bool(config.cluster.join) or REJOIN_NOTE.read(directory.path) is not None
+    if not level and not joins:  # An empty node that joins has no way back to lose.
         raise StartRefused(
             f"cluster.feature_level_max is {held}, but this release serves only from feature level "
             f"{LIVE_LEVEL_MIN} on. Remove the setting, or raise it. Nothing was changed"
