@@ -7,13 +7,14 @@ import json
 import shutil
 from pathlib import Path
 from typing import Any, Final
+from unittest.mock import ANY
 
 import pytest
 import redis
 
 from respraft.config.loader import load
 from respraft.version import VERSION
-from tests.fixtures.record import WRITTEN, run_library, run_respraft, shown, unpacked
+from tests.fixtures.record import WRITTEN, run_library, run_respraft, send, shown, unpacked
 from tests.fixtures.release import (
     MOVED_KEY,
     REDIS_CONF,
@@ -28,7 +29,7 @@ from tests.fixtures.release import (
 from tests.integration.cluster import REPOSITORY, Cluster
 from tests.integration.commands import refused
 from tests.integration.groups import Sharded
-from tests.integration.releases import COMMITS, FIRST, PREVIOUS, open_cluster, plain_client
+from tests.integration.releases import COMMITS, FIRST, PREVIOUS, contents, open_cluster, plain_client
 from tests.integration.swapping.instance import REDIS, Instance
 
 MISREADING: Final = ("0.1.0", "0.2.0")
@@ -173,3 +174,21 @@ def test_a_directory_of_the_library_has_its_state(name: str, tmp_path: Path) -> 
 def test_the_example_configuration_of_the_release_before_loads(tmp_path: Path) -> None:
     warnings = load(unpacked(PREVIOUS, tmp_path) / "respraft.toml").warnings
     assert [warning.split()[0] for warning in warnings] == ["cluster.group_wait_ms"]
+
+
+def test_data_from_before_sharding_is_spread_over_two_groups(tmp_path: Path) -> None:
+    archive = unpacked(COMMITS["0.3.0"], tmp_path)
+    with Sharded(tmp_path, nodes=1) as groups:
+        shutil.copytree(archive / "data", groups[1].nodes[1].data)
+        first, second = groups.start().addresses()
+        for database in range(1, 16):
+            send(groups[1], [("FLUSHDB",)], database)
+        expected = contents(groups[1], databases=1)
+        for words in (("enable", first), ("add", first, second), ("rebalance", f"{first},{second}")):
+            run_respraft(REPOSITORY, "shard", *words)
+        parts = [contents(groups[number], databases=1) for number in (1, 2)]
+    found = parts[0] | parts[1]
+    assert all(parts) and found.keys() == expected.keys()
+    for key, (kind, expire_ms, value) in expected.items():  # A move goes by the clocks of both groups.
+        is_shifted = key in parts[1] and kind == "hash"
+        assert found[key] == [kind, pytest.approx(expire_ms, abs=1000), ANY if is_shifted else value], key
