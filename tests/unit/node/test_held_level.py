@@ -13,6 +13,7 @@ from respraft.raft.message import KIND_NORMAL, Entry, HardState
 from respraft.replica.payload import level_payload
 from respraft.storage.interface import StartRefused
 from respraft.storage.log import open_log
+from respraft.storage.rejoin import REJOIN_NOTE, Rejoin
 from tests.unit.replica.cluster import Cluster
 
 
@@ -58,10 +59,13 @@ def test_a_new_cluster_cannot_be_held_below_the_live_level(tmp_path):
 
 @pytest.mark.parametrize("is_repaired", [False, True])
 def test_an_empty_node_joins_with_a_hold_that_is_left_over(is_repaired, tmp_path):
+    config, contact = holding(LIVE_LEVEL_MIN - 1, tmp_path), "127.0.0.1:7002"
     if is_repaired:
         open_log(tmp_path, 0, "test", replaces=1).close()
-    config = holding(LIVE_LEVEL_MIN - 1, tmp_path)
-    check_hold(replace(config, cluster=replace(config.cluster, join=("127.0.0.1:7002",))))
+        REJOIN_NOTE.write(tmp_path, Rejoin(1, "127.0.0.1:7101", "127.0.0.1:7001", [contact], ""))
+    else:
+        config = replace(config, cluster=replace(config.cluster, join=(contact,)))
+    check_hold(config)
 
 
 def test_a_log_outside_the_data_directory_tells_the_level(tmp_path):
