@@ -67,7 +67,7 @@ from respraft.engine.revisions import have_changed
 from respraft.engine.scripts.commands import time_reply
 from respraft.engine.scripts.scripting import CommandRunner, NeedsLogEntry, Scripting
 from respraft.engine.scripts.subscriber_counts import EntryCounts
-from respraft.engine.slot_check import BEHIND_HELD, DEPTH_MAX, HELD, NestedHeld
+from respraft.engine.slot_check import BEHIND_SHELVED, DEPTH_MAX, SHELVED, NestedShelved
 from respraft.keyspace.keyspace import Expired, Keyspace
 from respraft.keyspace.revision_clock import PLACE_BITS
 from respraft.keyspace.rows.budget import OverBudget
@@ -76,7 +76,7 @@ from respraft.replica.columns import UNIFORM_MIN
 from respraft.replica.stamp import Span
 from respraft.replica.state_machine import ContinueLater, Pipeline, TooLong
 from respraft.resp.earlier_double import with_earlier_doubles
-from respraft.resp.errors import Held, ReplyError, not_allowed_inside, unknown_command
+from respraft.resp.errors import ReplyError, Shelved, not_allowed_inside, unknown_command
 from respraft.resp.replies import NULL_ARRAY, Reply, encode_strings, is_error
 from respraft.storage.disk_waits import SliceEnded
 from respraft.storage.interface import StorageFailed
@@ -152,7 +152,7 @@ class Executor(CommandRunner):
         keyspace.allow_writes(allowed=False)
         self._keyspace: Final = keyspace
         self._meter: Final = meter
-        self._has_held = False  # A write of this entry waits for a move.
+        self._has_shelved = False  # A write of this entry waits for a move.
         self._ledger: Ledger | None = None  # Of an entry with stamps.
         self._number_before = 0  # `Keyspace.number` before the client's command.
         self.on_forget: Callable[[], None] | None = None
@@ -204,7 +204,7 @@ class Executor(CommandRunner):
 
         Raises:
             ReplyError: A nested command has reached a limit, so the client's command must fail.
-            NestedHeld: A nested command must wait for a move, so the client's command must.
+            NestedShelved: A nested command must wait for a move, so the client's command must.
             NeedsWorker: A first try has reached a limit. The client's command is undone.
             CannotUndo: See `on_forget`.
             ExpiryAhead, NeedsLogEntry, SliceEnded, Unfinished: A read cannot end in this turn.
@@ -228,8 +228,8 @@ class Executor(CommandRunner):
                 context.is_write,
                 context.database,
             )
-        if rejection is not None and rejection.error is HELD and caller is not _CLIENT:
-            raise NestedHeld
+        if rejection is not None and rejection.error is SHELVED and caller is not _CLIENT:
+            raise NestedShelved
         refusal = None
         if caller is _SCRIPT:
             refusal = self.scripting.check_call(definition, args, rejection)
@@ -357,7 +357,7 @@ class Executor(CommandRunner):
         counted = self.resolver.named(args) if definition is NO_ROOM else definition
         if caller is _CLIENT:
             self._keyspace.journal.clear()
-            if is_error(reply) and isinstance(reply, Held):  # Its connection resends or counts it.
+            if is_error(reply) and isinstance(reply, Shelved):  # Its connection resends or counts it.
                 meter.take_back(counted)
             else:
                 meter.count_failure(counted, reply)
@@ -382,7 +382,7 @@ class Executor(CommandRunner):
         if isinstance(error, OverBudget):
             error = budget.over_rows(error.args[0])
         if caller is not _CLIENT and self.context.compat.refuses_whole and not budget.is_exhausted:
-            if not isinstance(error, (ReplyError, NestedHeld)):
+            if not isinstance(error, (ReplyError, NestedShelved)):
                 error = self._internal_error(definition, error)
             budget.is_refused = isinstance(error, ReplyError) and error.refuses_whole
         if keyspace.marks[-1] == FORGOTTEN:
@@ -410,10 +410,10 @@ class Executor(CommandRunner):
         """Return the reply for an exception, the same on every node. Raise it if the caller must fail."""
         if caller is not _CLIENT and self.budget.is_exhausted:
             raise error
-        if isinstance(error, NestedHeld):
+        if isinstance(error, NestedShelved):
             if caller is not _CLIENT:
                 raise error
-            error = HELD
+            error = SHELVED
         reply = error.caught() if isinstance(error, ReplyError) else self._internal_error(definition, error)
         self.budget.charge_error(reply)
         return reply
@@ -493,8 +493,8 @@ class Executor(CommandRunner):
             return NeedsLog(args)
         if not context.is_write and definition is not self._transaction:
             reply = encode_strings(reply)
-        if reply is HELD:
-            self._has_held |= context.is_write
+        if reply is SHELVED:
+            self._has_shelved |= context.is_write
             return reply
         observations = self.scripting.observations
         return reply if observations is None else Observed(reply, observations)
@@ -518,7 +518,7 @@ class Executor(CommandRunner):
         context, keyspace, resolver = self.context, self._keyspace, self.resolver
         context.now_ms = context.log_time_ms = time_ms
         context.subscriber_counts = EntryCounts(counts) if counts else None
-        first, self._has_held = keyspace.revisions.for_writes(index, time_ms, len(commands)), False
+        first, self._has_shelved = keyspace.revisions.for_writes(index, time_ms, len(commands)), False
         resolver.is_disk_full = full_node(keyspace.shortages, time_ms) is not None
         resolver.is_disk_critical = (
             resolver.is_disk_full and full_node(keyspace.shortages, time_ms, critical=True) is not None
@@ -567,8 +567,8 @@ class Executor(CommandRunner):
             while position < end and self.budget.shared.entry_allows_write():
                 context.revision = revision + position
                 definition = calls.definitions[position]
-                if self._has_held and (definition is self._transaction or not definition.flags & INTERNAL):
-                    outcomes.append(BEHIND_HELD)
+                if self._has_shelved and (definition is self._transaction or not definition.flags & INTERNAL):
+                    outcomes.append(BEHIND_SHELVED)
                     position += 1
                 elif self._ledger is not None:
                     position = self._call_stamped(self._ledger, calls, position, end, outcomes)

@@ -23,7 +23,7 @@ from respraft.keyspace.connection_records import (
 from respraft.keyspace.keyspace import Keyspace
 from respraft.replica.stamp import RESUME, WRITES, Span, Stamp
 from respraft.replica.state_machine import LongWrite
-from respraft.resp.errors import Held, ReplyError
+from respraft.resp.errors import ReplyError, Shelved
 from respraft.resp.local_count import LocalCount
 from respraft.resp.replies import OK, Reply, encode_short, is_nil
 
@@ -39,8 +39,8 @@ SMALL_REPLY_BYTES: Final = 64
 ERROR_BYTES_MAX: Final = 4 << 10
 """A longer error has the text of a script, and weighs its length."""
 
-FENCED: Final = Held(True, "the connection has moved to another node, or its record has expired")
-UNRUN: Final = Held(True, "the earlier replies must reach the proxy first")
+FENCED: Final = Shelved(True, "the connection has moved to another node, or its record has expired")
+UNRUN: Final = Shelved(True, "the earlier replies must reach the proxy first")
 """Replies to commands that have not run. No client gets them."""
 
 _OK: Final = b"+OK\r\n"
@@ -48,7 +48,7 @@ _OK: Final = b"+OK\r\n"
 
 def is_fenced(reply: object) -> bool:
     """A worker returns a copy of FENCED."""
-    return isinstance(reply, Held) and reply.text == FENCED.text
+    return isinstance(reply, Shelved) and reply.text == FENCED.text
 
 
 class _Account:
@@ -60,7 +60,7 @@ class _Account:
         self.stamps = stamps
         self.kind: int = stamps[0].kind
         self.protocol: int = stamps[0].protocol
-        self.refusal: Held | None = None
+        self.refusal: Shelved | None = None
         """For its remaining commands."""
         self.replies: list[Stored] = []
         self.weight = 0
@@ -91,7 +91,7 @@ class Ledger:
                 self._by_position[position] = account
         self._refused.reverse()
 
-    def _admit(self, account: _Account, stamp: Stamp, done: int) -> Held | None:
+    def _admit(self, account: _Account, stamp: Stamp, done: int) -> Shelved | None:
         record = self._records.get(stamp.connection)
         if self._is_outdated(stamp, record):
             return FENCED
@@ -110,7 +110,7 @@ class Ledger:
     def covers(self, position: int) -> bool:
         return self._by_position[position] is not None
 
-    def refusal_at(self, position: int) -> Held | None:
+    def refusal_at(self, position: int) -> Shelved | None:
         """Return the reply to a command that must not run."""
         account = self._by_position[position]
         return None if account is None else account.refusal
@@ -132,7 +132,7 @@ class Ledger:
             account.weight += len(_OK)
             return
         reply = outcome.reply if type(outcome) is Observed else outcome
-        if type(reply) is Held:
+        if type(reply) is Shelved:
             account.refusal = UNRUN
         elif account.kind == WRITES:
             _add(account, reply, is_transaction, is_read)

@@ -2,8 +2,8 @@
 
 The errors are those of Redis Cluster. They come from the replicated state, so all nodes give the same ones.
 
-While a slot moves, its commands are *held*: they get `Held` as their reply, and their connection sends them
-again. All later writes of that log entry get it too, so that a client's commands keep their order.
+While a slot moves, its commands are *shelved*: they get `Shelved` as their reply, and their connection sends
+them again. All later writes of that log entry get it too, so that a client's commands keep their order.
 """
 
 from collections.abc import Callable
@@ -14,7 +14,7 @@ from respraft.engine.disk_full import NO_ROOM
 from respraft.engine.parsing.arguments import parse_database
 from respraft.engine.parsing.numbers import parse_int32
 from respraft.keyspace.slots import Slots, slot_of
-from respraft.resp.errors import Held, ReplyError
+from respraft.resp.errors import ReplyError, Shelved
 
 Find: TypeAlias = Callable[[Args], Definition | ReplyError]
 """Returns the definition of a call. If its number of arguments is wrong, that has no keys."""
@@ -28,12 +28,12 @@ CROSSSLOT: Final = "CROSSSLOT"
 _READS_ALL: Final = frozenset([b"DBSIZE", b"KEYS", b"RANDOMKEY", b"SCAN"])
 _DELETES_ALL: Final = frozenset([b"FLUSHALL", b"FLUSHDB"])
 
-HELD: Final = Held(is_behind=False)
-BEHIND_HELD: Final = Held(is_behind=True)
+SHELVED: Final = Shelved(is_behind=False)
+BEHIND_SHELVED: Final = Shelved(is_behind=True)
 
 
-class NestedHeld(Exception):
-    """A nested command is held. Its callers cannot catch this, and the client's command is undone."""
+class NestedShelved(Exception):
+    """A nested command is shelved. Its callers cannot catch this, and the client's command is undone."""
 
 
 def with_wrapped(definition: Definition, args: Args, find: Find) -> list[tuple[Definition, Args]]:
@@ -62,13 +62,13 @@ def all_keys(definition: Definition, args: Args, find: Find) -> list[bytes]:
 def misplaced(
     slots: Slots, definition: Definition, args: Args, find: Find, writes: bool
 ) -> ReplyError | None:
-    """Return MOVED, CROSSSLOT or HELD if a command may not run in this group now."""
+    """Return MOVED, CROSSSLOT or SHELVED if a command may not run in this group now."""
     if definition.keys is FIRST and definition.more_keys is None and not definition.flags & WRAPS:
         return _moved(slots, slot_of(args[1]), writes)
     if slots.has_strays or slots.is_frozen:
         name = definition.name
         if name in _DELETES_ALL or (slots.has_strays and not slots.hides_strays and name in _READS_ALL):
-            return HELD
+            return SHELVED
     return misplaced_keys(slots, all_keys(definition, args, find), writes)
 
 
@@ -96,8 +96,8 @@ def selected_database(arg: bytes, slots: Slots | None) -> int:
 
 
 def _moved(slots: Slots, slot: int, writes: bool) -> ReplyError | None:
-    if slots.first_held <= slot <= slots.last_held and (writes or slots.holds_reads):
-        return HELD
+    if slots.first_shelved <= slot <= slots.last_shelved and (writes or slots.shelves_reads):
+        return SHELVED
     if slots.owners[slot] == slots.group:
         return None
     return moved_to(slot, slots.address_of(slot))

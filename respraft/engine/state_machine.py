@@ -356,7 +356,7 @@ class KeyspaceMachine(ServedMachine):
         return effects, changed
 
     def redirects(self) -> bool:
-        """Tell whether a write of an entry may get MOVED or `Held` (`Machine.redirects`)."""
+        """Tell whether a write of an entry may get MOVED or `Shelved` (`Machine.redirects`)."""
         return self._keyspace.slots is not None
 
     def checksum(self, replies: list[Outcome], value: int) -> int:
@@ -589,7 +589,7 @@ class KeyspaceMachine(ServedMachine):
         return () if node is None else (int(node),)
 
     def imports(self) -> int:
-        """Return how many imports hold the TTLs of their keys."""
+        """Return how many imports reprieve their keys."""
         return len(self._keyspace.imports.leases)
 
     def from_learner(self, commands: Sequence[Args]) -> Sequence[Args]:

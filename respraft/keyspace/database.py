@@ -408,14 +408,14 @@ class Database:
     def expire(self, time_ms: int, keys_max: int, revision: int) -> tuple[list[bytes], list[bytes]]:
         """Delete records whose expire time is at or before `time_ms`, after a look at up to `keys_max` keys.
 
-        The index has everything that is needed, so no record is read. Keys that an import holds stay.
+        The index has everything that is needed, so no record is read. Reprieved keys stay.
         This cannot be undone.
 
         Returns:
             The keys of these records, and keys whose values have expired parts for the caller to remove.
         """
         imports = self.imports
-        passed, first_held = imports.passed.get(self.number, b""), imports.first_held()
+        passed, first_reprieved = imports.passed.get(self.number, b""), imports.first_reprieved()
         seen, following = self._due_entries(max(self.first_entry, passed), time_ms, keys_max)
         if self.indexes is not None:
             count = self.indexes.may_expire([index_name(entry) for entry, _ in seen], keys_max)
@@ -426,12 +426,12 @@ class Database:
         for entry, value in seen:
             if not value:
                 entries.append(entry)
-            elif imported_at(value) < first_held:
+            elif imported_at(value) < first_reprieved:
                 reference = index_reference(value)
                 (with_parts if reference == PARTS else entries).append(entry)
                 if reference not in (b"", PARTS):
                     self.drop(reference)
-        has_held = len(entries) + len(with_parts) < len(seen)
+        has_reprieved = len(entries) + len(with_parts) < len(seen)
         keys = [index_name(entry) for entry in entries]
         if with_parts:
             deleted = set(keys)
@@ -448,7 +448,7 @@ class Database:
         self.expiring -= len(keys)
         if with_parts:
             following = with_parts[0]
-        if passed or has_held:
+        if passed or has_reprieved:
             if seen:
                 passed = with_parts[0] if with_parts else seen[-1][0] + b"\0"
             imports.advance(self.number, passed, following)
@@ -669,7 +669,7 @@ class Database:
             elif reference != before[entry]:
                 self.expiries.put(entry, reference)
             if self.imports.passed:
-                self.imports.note(self.number, entry, is_held=reference.startswith(IMPORT_MARK))
+                self.imports.note(self.number, entry, is_reprieved=reference.startswith(IMPORT_MARK))
         if old is not None and old[0] & HAS_TTL:
             self.expiring -= 1
         if record is not None and record[0] & HAS_TTL:
@@ -725,7 +725,7 @@ class Database:
         self.expiring += len(entries)
         first = min(entries)
         self._index_begins_before(first)
-        self.imports.note(self.number, first, is_held=False)
+        self.imports.note(self.number, first, is_reprieved=False)
 
     def _index_begins_before(self, entry: bytes) -> None:
         if entry < self.first_entry or self.first_expiry == NEVER:

@@ -1,13 +1,13 @@
 """The imports that are running. As in a replica of Redis, only the source of an import expires its keys.
 
 A record that an importer writes has the bit IMPORTED if it expires, and so has its entry in the expiry index.
-It is *held* while an import runs that began before that write. Clients do not see a held key after its
-expire time, but the keyspace does not remove it, and the importer's commands see it. A write of another
+It is *reprieved* while an import runs that began before that write. Clients do not see a reprieved key after
+its expire time, but the keyspace does not remove it, and the importer's commands see it. A write of another
 client makes it an ordinary key.
 
-Held keys stay in the expiry index, where scans look for expired keys. So active expiry keeps its place in the
-index of each database, and passes each held key once. It begins again when an import ends. A list of
-held keys would be a second index, and a far later TTL would be wrong if the importer died.
+Reprieved keys stay in the expiry index, where scans look for expired keys. So active expiry keeps its place
+in the index of each database, and passes each reprieved key once. It begins again when an import ends. A list
+of reprieved keys would be a second index, and a far later TTL would be wrong if the importer died.
 """
 
 from typing import Final
@@ -34,7 +34,7 @@ class Imports:
         self.leases: dict[int, int] = {}
         """When each import ends, by its id: the revision at which it has begun."""
         self.passed: dict[int, bytes] = {}
-        """By the number of a database in store keys: all entries of its expiry index before this are held."""
+        """By the number of a database in store keys: its expiry index is reprieved before this entry."""
         self.is_writing = False
         """A command of an importer is running. Nothing expires for it."""
         if stored is not None:
@@ -67,8 +67,8 @@ class Imports:
             self.end(import_id)
         return bool(lapsed)
 
-    def first_held(self) -> int:
-        """Return the lowest revision of a held record."""
+    def first_reprieved(self) -> int:
+        """Return the lowest revision of a reprieved record."""
         return min(self.leases) if self.leases else NEVER
 
     # The place of active expiry.
@@ -78,14 +78,14 @@ class Imports:
         return self._due_ms[database] if database in self.passed else first_expiry
 
     def advance(self, database: int, passed: bytes, following: bytes | None) -> None:
-        """Note that the entries before `passed` are held. `following` is the next one. This is final."""
+        """Note that the entries before `passed` are reprieved. `following` is the next one. This is final."""
         self.passed[database] = passed
         self._due_ms[database] = NEVER if following is None else index_expiry(following)
 
-    def note(self, database: int, entry: bytes, *, is_held: bool) -> None:
+    def note(self, database: int, entry: bytes, *, is_reprieved: bool) -> None:
         """Note a new or changed entry of an expiry index."""
         passed = self.passed.get(database)
-        if passed is None or (is_held and entry < passed):
+        if passed is None or (is_reprieved and entry < passed):
             return
         if entry < passed:
             self._remember()

@@ -58,11 +58,11 @@ class Slots:
         """The group of each slot."""
         move = shard_map.move
         phase = None if move is None else move.phase
-        self.holds_reads: Final[bool] = phase in (Phase.STAGED, Phase.UNPACKING)
-        is_held = self.holds_reads or phase is Phase.FROZEN
-        self.first_held: Final[int] = move.first if move is not None and is_held else SLOTS
-        self.last_held: Final[int] = move.last if move is not None and is_held else -1
-        """Writes to these slots wait, and reads too if `holds_reads`."""
+        self.shelves_reads: Final[bool] = phase in (Phase.STAGED, Phase.UNPACKING)
+        is_shelved = self.shelves_reads or phase is Phase.FROZEN
+        self.first_shelved: Final[int] = move.first if move is not None and is_shelved else SLOTS
+        self.last_shelved: Final[int] = move.last if move is not None and is_shelved else -1
+        """Writes to these slots wait, and reads too if `shelves_reads`."""
         self.is_frozen: Final[bool] = phase is Phase.FROZEN
         """No key may change by expiry, or with its whole database."""
         self.has_strays: Final[bool] = phase in (Phase.GIVEN, Phase.PURGING, Phase.UNPACKING)
@@ -80,7 +80,7 @@ class Slots:
         """Tell whether any command on each of these keys may run now."""
         for key in keys:
             slot = slot_of(key)
-            if self.owners[slot] != self.group or self.first_held <= slot <= self.last_held:
+            if self.owners[slot] != self.group or self.first_shelved <= slot <= self.last_shelved:
                 return False
         return True
 

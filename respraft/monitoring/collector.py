@@ -249,7 +249,7 @@ class Collector:
             metrics.SHARD_MOVES.labels(verdict.value)
         for code in LASTING:
             self._raise(metrics.SHARD_COMMANDS.labels(code.lower()), stats.errors.since_start(code))
-        self._raise(metrics.SHARD_COMMANDS.labels("waited"), self._server.held.commands)
+        self._raise(metrics.SHARD_COMMANDS.labels("waited"), self._server.shelved.commands)
         metrics.SHARD_MOVE_AGE_SECONDS.clear()
         if move is not None:
             age_s = move.age_s(stats.wall_ms())

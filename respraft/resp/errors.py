@@ -54,7 +54,7 @@ class ReplyError(Exception):
         return hash((self.code, self.text))
 
 
-class Held(ReplyError):
+class Shelved(ReplyError):
     """The command was not executed, because a slot is being moved or an index built. No script can return
     this class."""
 
@@ -64,7 +64,7 @@ class Held(ReplyError):
         self.is_behind: Final = is_behind
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return Held, (self.is_behind, self.text)
+        return Shelved, (self.is_behind, self.text)
 
 
 # Errors of respraft itself. Their codes tell whether a write may have been executed.

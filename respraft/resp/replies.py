@@ -39,7 +39,7 @@ from zlib import crc32
 
 from respraft.resp.doubles import format_double
 from respraft.resp.earlier_double import EarlierDouble
-from respraft.resp.errors import Held, ReplyError
+from respraft.resp.errors import ReplyError, Shelved
 from respraft.resp.local_count import LocalCount
 
 RESP2: Final = 2
@@ -506,7 +506,7 @@ _APPEND_BY_TYPE: Final[dict[type, Callable[[list[bytes], Any, int], None]]] = {
     Verbatim: _append_verbatim,
     SimpleString: _append_simple,
     ReplyError: _append_error,
-    Held: _append_error,
+    Shelved: _append_error,
     bool: _append_bool,
     LocalCount: _append_local_count,
     float: _append_float,

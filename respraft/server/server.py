@@ -37,11 +37,11 @@ from respraft.server.clients.cache_guard import CacheGuard
 from respraft.server.clients.disabled import DisabledCommands
 from respraft.server.clients.draining import Draining
 from respraft.server.clients.drivers import Drivers
-from respraft.server.clients.held import HeldClients
 from respraft.server.clients.login_check import LoginCheck
 from respraft.server.clients.pause import Pause
 from respraft.server.clients.peer_passwords import PeerPasswords
 from respraft.server.clients.proxies import Proxies
+from respraft.server.clients.shelved import ShelvedClients
 from respraft.server.clients.switchover import Switchover
 from respraft.server.clients.tracking import TrackingTable
 from respraft.server.clients.waiting import WaitingClients
@@ -178,7 +178,7 @@ class Server(Service):
     def _create_client_state(self, loop: asyncio.AbstractEventLoop) -> None:
         self.busy = Busy(lambda: self.config.client.busy_reply_ms, self._long_commands)
         self.drivers = Drivers()
-        self.held = HeldClients(loop, self.effects)
+        self.shelved = ShelvedClients(loop, self.effects)
         self.watches = WatchedKeys(
             self.effects,
             holders_of=lambda key: self.upstream.ready_keys().holders_of(key),
@@ -248,7 +248,7 @@ class Server(Service):
             direct_clients=lambda: [each for each in self.clients if each not in self.proxies],
             is_transferring=lambda: replica.leading.transfer.is_open,
             leads=lambda: replica.leading.active,
-            hold_blocked=partial(setattr, self.blocked, "holds_direct"),
+            embargo_blocked=partial(setattr, self.blocked, "embargoes_direct"),
             announce=switch_master.look,
         )
         self._peer_passwords = PeerPasswords(self.accounts, self.node.trust, bus.sender(PeerPasswords))

@@ -6,7 +6,7 @@ from contextlib import closing
 from typing import NamedTuple
 
 from respraft.runtime.jobs import TICK_S
-from respraft.server.clients.switchover import HOLD_MS
+from respraft.server.clients.switchover import EMBARGO_MS
 from tests.integration import wire
 from tests.integration.cluster import Cluster
 from tests.integration.ports import LOOPBACK
@@ -37,4 +37,4 @@ def transfer(cluster: Cluster) -> Transfer:
         leaving.close()
         operator.send("INCR stayed")
         assert isinstance(operator.read(), int)
-        return Transfer(time.monotonic() - began_s >= HOLD_MS / 1000, "left")
+        return Transfer(time.monotonic() - began_s >= EMBARGO_MS / 1000, "left")

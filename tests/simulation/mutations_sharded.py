@@ -95,7 +95,7 @@ def _check_before_log() -> Sequence[Replacement]:
         slots = self._node.machine.slots
         text = b" ".join([word for write in bundle.writes if write[0] != b"SHARD" for word in write])
         for tag in [tag for tag in TAGS if tag in text]:
-            if error := moved(slots, slot_of(tag), True) if slots else slot_check.HELD:
+            if error := moved(slots, slot_of(tag), True) if slots else slot_check.SHELVED:
                 bundle.client.answered(Answer(bundle.client, bundle.count, [error] * bundle.count, None))
                 return None
         return original(self, bundle)

@@ -13,7 +13,7 @@ from itertools import count
 from typing import TYPE_CHECKING, Any, Final
 
 from respraft.engine.multi import encode_transaction
-from respraft.engine.slot_check import HELD, MOVED
+from respraft.engine.slot_check import MOVED, SHELVED
 from respraft.replica.answer import Answer, Refusal
 from tests.simulation.client import NOT_EXECUTED, Command, is_write
 from tests.simulation.linearizability import Operation
@@ -33,7 +33,7 @@ CHANNEL: Final = b"news"
 TOKEN: Final = re.compile(rb"<\d+\.\d+>")
 ONCE: Final = b"RAFT.ONCE"
 
-AGAIN: Final = (MOVED, HELD.code)
+AGAIN: Final = (MOVED, SHELVED.code)
 """Codes of the errors that mean: not executed, send it again."""
 
 RETRY_US: Final = 20_000
@@ -138,13 +138,13 @@ class ShardedClient:
             self._cluster.check_executed([each.sent for each in requests[len(replies) :]])
         again: list[Request] = []
         last: dict[bytes, Operation] = {}
-        is_held = False
+        is_shelved = False
         for place, request in enumerate(requests):
             is_once = request.sent[0] == ONCE
             code = code_of(replies[place]) if place < len(replies) else None
-            is_held |= code == HELD.code
-            if is_held and code == "" and not is_write(request.sent):
-                code = HELD.code  # As a connection does, send a read again behind its held write.
+            is_shelved |= code == SHELVED.code
+            if is_shelved and code == "" and not is_write(request.sent):
+                code = SHELVED.code  # As a connection does, send a read again behind its shelved write.
             if is_once and code in ("", DROPPED.code):
                 reply, first = repr(replies[place]), request.first_reply
                 assert first in (None, reply), f"RAFT.ONCE has run twice: {first}, and then {reply}"

@@ -11,7 +11,7 @@ from respraft.costs import ARGUMENT_BYTES_PER_ELEMENT
 from respraft.engine.catalog.definition import Args
 from respraft.engine.catalog.documentation import argument
 from respraft.engine.context import Context
-from respraft.resp.errors import Held, ReplyError, over_limit
+from respraft.resp.errors import ReplyError, Shelved, over_limit
 from respraft.search import stems
 from respraft.search.arguments import Arguments, shown, unknown
 from respraft.search.nodes import EVERYTHING
@@ -119,7 +119,7 @@ class Request:
             text = f"the index {name} is being built. Wait until FT.INFO has 0 for indexing"
             if ctx.is_write or ctx.budget.is_nested:
                 raise ReplyError("TRYAGAIN", text, refuses_whole=True)
-            raise Held(False, text)
+            raise Shelved(False, text)
         self.matcher = Matcher(ctx, self.index, self._args, self.work)
         self.matcher.scores = scores
 

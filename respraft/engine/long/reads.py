@@ -33,7 +33,7 @@ from respraft.engine.outcomes import NeedsLog, Observed, Outcome, replies_of
 from respraft.engine.quarantine import WRITE_MS_MAX, Quarantine
 from respraft.keyspace.keyspace import Keyspace
 from respraft.replica.state_machine import FAILURES, InWorker, RunLater, Verdict
-from respraft.resp.errors import Held
+from respraft.resp.errors import Shelved
 from respraft.resp.large_replies import encode_ahead, is_large
 from respraft.resp.replies import size_of
 from respraft.storage.state_interface import StateStore
@@ -205,8 +205,8 @@ def _replay_of(
     users: dict[User, tuple[bytes, bytes]] = {}
     for place in places:
         for write in range(position, left.positions[place]):
-            is_held = isinstance(outcomes[write + bisect_right(left.positions, write)], Held)
-            if left.writes.definitions[write].name and not is_held:  # The others have not run.
+            is_shelved = isinstance(outcomes[write + bisect_right(left.positions, write)], Shelved)
+            if left.writes.definitions[write].name and not is_shelved:  # The others have not run.
                 calls.append(_call_of(left.writes, write, revision + write, users))
         position = left.positions[place]
         calls.append(_call_of(left.reads, place, 0, users))

@@ -53,7 +53,7 @@ from respraft.node.replies import give
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.bundle import Bundle, Client, writes_and_reads
 from respraft.replica.stamp import TRY
-from respraft.resp.errors import Held, ReplyError, syntax_error
+from respraft.resp.errors import ReplyError, Shelved, syntax_error
 from respraft.resp.replies import NULL_ARRAY, Later, Reply, is_nil
 from respraft.runtime.bus import Send
 from respraft.runtime.deferred import Deferred
@@ -85,7 +85,7 @@ BARRIERS_AT_ONCE: Final = 100
 RETRY_S: Final = 0.1
 """Pause after a try that was refused and not executed, for instance because there is no leader."""
 
-HELD_S: Final = 0.02
+SHELVED_S: Final = 0.02
 """Pause after a try whose slot is being moved."""
 
 SEEN_LAG_MS: Final = 5_000
@@ -120,7 +120,7 @@ class BlockedClients:
         self._by_client: dict[Client, BlockedClient] = {}
         self.proxied: dict[Client, Proxied] = {}
         """Such connections add themselves."""
-        self.holds_direct = False
+        self.embargoes_direct = False
         """While this is set, only proxied clients take elements (`switchover.py`)."""
         self.queues = WaitQueues(
             owner,
@@ -246,7 +246,7 @@ class BlockedClients:
                 continue
             if blocked.database:  # It has waited since before `shard enable`. The try gets the error.
                 self._try(blocked)
-            elif ((error := self._misplaced(blocked)) is not None and not isinstance(error, Held)) or (
+            elif ((error := self._misplaced(blocked)) is not None and not isinstance(error, Shelved)) or (
                 further is not None and (error := further(blocked.definition, blocked.args)) is not None
             ):
                 self._finish(blocked, error)
@@ -450,9 +450,11 @@ class BlockedClients:
                 for place, blocked in enumerate(request.clients)
                 if blocked.client in self.proxied
             ]
-        is_held = self.holds_direct and any(each.client not in self.proxied for each in request.clients)
-        # A held try is repeated as after a long write, which also outlasts a timeout.
-        refusal = Refusal.LONG_WRITE if is_held and writes else self._owner.submit(bundle)
+        is_embargoed = self.embargoes_direct and any(
+            each.client not in self.proxied for each in request.clients
+        )
+        # An embargoed try is repeated as after a long write, which also outlasts a timeout.
+        refusal = Refusal.LONG_WRITE if is_embargoed and writes else self._owner.submit(bundle)
         if refusal is not None:
             self._loop.call_soon(partial(give, [Answer(request, 1, (), refusal)]))
 
@@ -473,7 +475,9 @@ class BlockedClients:
             return
         if is_fenced(result):  # Single tries show whom that concerns.
             result = NULL_ARRAY
-        is_misplaced = isinstance(result, Held) or (isinstance(result, ReplyError) and result.code == MOVED)
+        is_misplaced = isinstance(result, Shelved) or (
+            isinstance(result, ReplyError) and result.code == MOVED
+        )
         replies = (
             result if isinstance(result, list) else [result if is_misplaced else NULL_ARRAY] * len(clients)
         )
@@ -502,8 +506,8 @@ class BlockedClients:
             self._refused(blocked, answer.refusal)
             return
         reply = answer.replies[0]
-        if isinstance(reply, Held) and not is_fenced(reply):
-            self._hold(blocked)
+        if isinstance(reply, Shelved) and not is_fenced(reply):
+            self._shelve(blocked)
             return
         if blocked.state is WaitState.NEW and isinstance(reply, Later):
             if blocked.client in self.proxied and reply.args != blocked.args:
@@ -531,14 +535,14 @@ class BlockedClients:
             if blocked.late and not blocked.reply.resolved:
                 self._end(blocked)
 
-    def _hold(self, blocked: BlockedClient) -> None:
+    def _shelve(self, blocked: BlockedClient) -> None:
         """Try again soon, because a slot is being moved."""
         if blocked.ending is not None:
             self._finish(blocked, blocked.ending)
         else:
-            self._loop.call_later(HELD_S, self._retry_held, blocked)
+            self._loop.call_later(SHELVED_S, self._retry_shelved, blocked)
 
-    def _retry_held(self, blocked: BlockedClient) -> None:
+    def _retry_shelved(self, blocked: BlockedClient) -> None:
         if blocked.is_idle:
             self._try(blocked)
 

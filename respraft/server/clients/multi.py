@@ -18,12 +18,12 @@ from respraft.engine.parsing.arguments import parse_database
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import QUEUED, Reply, SimpleString
 
-HELD: Final = b"(held)"
+PAUSED: Final = b"(held)"
 """Name of a command that waits because of CLIENT PAUSE."""
 
 OF_TRANSACTIONS: Final = frozenset([b"EXEC", b"DISCARD", b"MULTI", b"WATCH", b"UNWATCH"])
 
-AT_ONCE: Final = frozenset([b"EXEC", b"DISCARD", b"MULTI", b"WATCH", b"QUIT", b"RESET", HELD])
+AT_ONCE: Final = frozenset([b"EXEC", b"DISCARD", b"MULTI", b"WATCH", b"QUIT", b"RESET", PAUSED])
 """Commands that are executed inside a transaction, and not queued."""
 
 BYTES_MAX: Final = 128 << 20

@@ -12,7 +12,7 @@ from typing import Final, Protocol
 from respraft.engine.catalog.definition import CALLS, WRITE, Args, Definition, Kind
 from respraft.resp.errors import ReplyError
 from respraft.runtime.deferred import Deferred
-from respraft.server.clients.multi import HELD, Transaction
+from respraft.server.clients.multi import PAUSED, Transaction
 
 MAY_WRITE: Final = frozenset(
     [b"EVAL", b"EVALSHA", b"FCALL", b"PFCOUNT", b"PUBLISH", b"SPUBLISH", b"RAFT.IMPORT|RUN"]
@@ -62,7 +62,7 @@ class Pause:
         self._held: dict[Pausable, Args] = {}
         self._singled_out: dict[Pausable, ReplyError | None] = {}
         # Takes the place of a command that must wait.
-        self._hold = Definition(name=HELD, arity=-1, kind=Kind.LOCAL, function=self._wait)
+        self._hold = Definition(name=PAUSED, arity=-1, kind=Kind.LOCAL, function=self._wait)
 
     def __contains__(self, client: object) -> bool:
         return client in self._held

@@ -44,12 +44,12 @@ READING_S: Final = 0.05
 """Clients get so long to read their last replies, and to send the rest of a pipeline."""
 
 FINISH_MS: Final = 1500
-"""Limit for answering what has begun. With `HOLD_MS`, it is below the default timeouts of drivers."""
+"""Limit for answering what has begun. With `EMBARGO_MS`, it is below the default timeouts of drivers."""
 
 SILENT_MS: Final = 500
 """Nobody waits for a client that has been in WAIT, or in the middle of a request, for so long."""
 
-HOLD_MS: Final = 250
+EMBARGO_MS: Final = 250
 """How long a driver has to close its connections, from when all nodes have announced the new master."""
 
 TOLD_S: Final = 0.2
@@ -110,7 +110,7 @@ class Switchover(BusReceiver):
         direct_clients: Callable[[], Iterable[Client]],
         is_transferring: Callable[[], bool],
         leads: Callable[[], bool],
-        hold_blocked: Callable[[bool], None],
+        embargo_blocked: Callable[[bool], None],
         announce: Callable[[], None],
     ) -> None:
         """Begin without a transfer.
@@ -122,7 +122,7 @@ class Switchover(BusReceiver):
             direct_clients: Returns those that do not come through a proxy.
             is_transferring: Tells whether the outcome of this node's transfer is still open.
             leads: Tells whether this node is the leader.
-            hold_blocked: Keeps blocked clients from taking elements, or ends that.
+            embargo_blocked: Keeps blocked clients from taking elements, or ends that.
             announce: Publishes +switch-master if the leader has changed.
         """
         self.watches_input = False
@@ -133,7 +133,7 @@ class Switchover(BusReceiver):
         self._direct_clients = direct_clients
         self._is_transferring = is_transferring
         self._leads = leads
-        self._embargo_blocked = hold_blocked
+        self._embargo_blocked = embargo_blocked
         self._announce = announce
         self._linked: set[NodeId] = set()
         self._heard_s = {_USED: -inf, _POLLED: -inf}  # When any node last had such a client.
@@ -235,7 +235,7 @@ class Switchover(BusReceiver):
         if self._steps is not None and next(self._steps, True):
             self._steps = None
         if self._leads() and not self.must_wait:
-            self._refuses_until_s = min(self._refuses_until_s, now_s + HOLD_MS / 1000)
+            self._refuses_until_s = min(self._refuses_until_s, now_s + EMBARGO_MS / 1000)
         if now_s >= self._refuses_until_s:
             for client in [each for each in self._refused if _is_between_batches(each)]:
                 del self._refused[client]
@@ -324,7 +324,7 @@ class Switchover(BusReceiver):
             yield
         while self._waits and time_s() < self._embargo_since_s + FINISH_MS / 1000:
             yield  # The next transfer may have delayed the announcement.
-        end_s = time_s() + HOLD_MS / 1000
+        end_s = time_s() + EMBARGO_MS / 1000
         while time_s() < end_s:
             yield
         embargoed, self._embargoed = self._embargoed, {}

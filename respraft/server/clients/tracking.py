@@ -32,10 +32,10 @@ from respraft.engine.outcomes import NeedsLog, Observed
 from respraft.node.interface import EffectReceiver
 from respraft.replica.answer import Answer
 from respraft.replica.bundle import Bundle
-from respraft.resp.errors import Held, ReplyError
+from respraft.resp.errors import ReplyError, Shelved
 from respraft.resp.replies import RESP3, Push, encode
 from respraft.runtime.effect_queue import EffectQueue
-from respraft.server.clients.multi import HELD
+from respraft.server.clients.multi import PAUSED
 
 CHANNEL: Final = b"__redis__:invalidate"
 """In RESP2 another connection gets the invalidations, as messages of this channel."""
@@ -66,7 +66,7 @@ OWN_BUNDLES: Final = 64
 MISSED_MAX: Final = 100_000
 """Changed keys that are noted for a client while it waits for a long read. Then it must drop its cache."""
 
-_KEEP_CACHING: Final = (b"CLIENT|", b"MULTI", b"EXEC", HELD)
+_KEEP_CACHING: Final = (b"CLIENT|", b"MULTI", b"EXEC", PAUSED)
 """After commands whose names begin like this, CLIENT CACHING still concerns the next command."""
 
 _Moment: TypeAlias = tuple[int, int]
@@ -525,7 +525,7 @@ def _is_still_chosen(tracking: Tracking, outcome: object) -> bool:
 
     If a held one fails instead, one command too many is tracked. So CLIENT CACHING NO must not outlast it.
     """
-    return isinstance(outcome, NeedsLog) or (tracking.opt_in and isinstance(outcome, Held))
+    return isinstance(outcome, NeedsLog) or (tracking.opt_in and isinstance(outcome, Shelved))
 
 
 def _prefixes_of(tracking: Tracking | None) -> Iterable[bytes]:

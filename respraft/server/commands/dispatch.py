@@ -16,7 +16,7 @@ from respraft.engine.multi import NAME as TRANSACTION
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Reply
 from respraft.runtime.deferred import Deferred
-from respraft.server.clients.multi import HELD
+from respraft.server.clients.multi import PAUSED
 from respraft.server.commands.views import Ask, ClientView, LocalReply, Postponed, ServerView, after
 
 
@@ -107,7 +107,7 @@ def _end_audit[R: LocalReply](server: ServerView, client: ClientView, last: R) -
 def _runs_later(definition: Definition, reply: LocalReply) -> bool:
     """Tell whether a command is counted later: after a pause, or when the keyspace runs it."""
     if not isinstance(reply, Ask):
-        return definition.name == HELD
+        return definition.name == PAUSED
     return definition.name in (TRANSACTION, b"ACL|LOAD") or any(
         b"|".join(args[:2]) == definition.name for args in reply.writes
     )

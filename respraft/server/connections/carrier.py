@@ -23,7 +23,7 @@ class Carrier(Protocol):
     def admits(self, definition: Definition, args: Command) -> bool:
         """Tell whether a local command runs now. If not, the connection now waits or closes."""
 
-    def before_hold(self) -> None:
+    def before_shelving(self) -> None:
         """Note that a command is about to wait for a move or an index."""
 
     def propose(self, bundle: Bundle) -> Refusal | None:

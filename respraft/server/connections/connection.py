@@ -33,7 +33,7 @@ from respraft.proxy.wire import GREETING
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.bundle import Bundle
 from respraft.replica.state_machine import Command
-from respraft.resp.errors import Held, ReplyError
+from respraft.resp.errors import ReplyError, Shelved
 from respraft.resp.replies import RESP2, Reply, Several, encode_all
 from respraft.resp.requests import RequestLimits, RequestParser
 from respraft.runtime.deferred import Deferred
@@ -42,9 +42,9 @@ from respraft.runtime.refusals import is_refusal
 from respraft.runtime.scheduler import LOCAL_S_MAX, STEPS_A_SECOND
 from respraft.server.clients.auth import still_allowed
 from respraft.server.clients.drivers import Driver
-from respraft.server.clients.held import Hold, first_held
 from respraft.server.clients.login_check import INPUT_BYTES_MAX, LIMITS, OUTPUT_BYTES_MAX
 from respraft.server.clients.multi import OF_TRANSACTIONS, Transaction, Watch
+from respraft.server.clients.shelved import Shelf, first_shelved
 from respraft.server.clients.switchover import SILENT_MS
 from respraft.server.clients.tracking import Tracking
 from respraft.server.clients.waiting import may_wait
@@ -138,7 +138,7 @@ class ClientConnection(ClientSocket):
         self._pending: Pending | None = None
         self._may_wait = False  # The last local command blocks or subscribes (`clients/waiting.py`).
         self._keeps_check = False  # The last local command cannot change what the client may send.
-        self._hold = Hold()
+        self._shelf = Shelf()
         self._changes: SubscriptionChanges | None = None  # While commands wait for their place in the log.
         self._requeued = 0  # So many commands in front of the queue were taken before. MONITOR has them.
         self._limits = limits
@@ -279,8 +279,8 @@ class ClientConnection(ClientSocket):
             if not data:
                 return
         queue = self._queue
-        if self._hold.since_ms is not None and self._pending is None and queue.empty:
-            self._hold.since_ms = None
+        if self._shelf.since_ms is not None and self._pending is None and queue.empty:
+            self._shelf.since_ms = None
         self._scheduler.spend(queue.receive(data))
         if self._pending is None:
             self.advance()
@@ -545,8 +545,8 @@ class ClientConnection(ClientSocket):
             taken += count
             if isinstance(following, Bundle):
                 self.driver.is_opening = False
-                may_be_held = bool(following.reads) or self._upstream.slots is not None
-                sent = commands[taken - count : taken] if may_be_held else None
+                may_be_shelved = bool(following.reads) or self._upstream.slots is not None
+                sent = commands[taken - count : taken] if may_be_shelved else None
                 refusal = self._submit(following, count, sent, None)
                 if refusal is None:
                     break
@@ -620,7 +620,7 @@ class ClientConnection(ClientSocket):
     def admits(self, definition: Definition, args: Command) -> bool:
         return True
 
-    def before_hold(self) -> None:
+    def before_shelving(self) -> None:
         pass
 
     def screen(self, pending: Submitted | Awaited, answer: Answer) -> Answer | None:
@@ -650,14 +650,14 @@ class ClientConnection(ClientSocket):
         """Execute a local command, and return the bytes of its reply. None: the reply comes later."""
         if self.tracking is not None:
             self._server.tracking.runs_local(self, definition, args)
-        if isinstance(definition, Held):
+        if isinstance(definition, Shelved):
             self._may_wait = False
             moved = self._wait_for_move()
             if moved is None:
                 return self._conclude(definition)
             self._await(moved, PutBack([args]))
             return None
-        self._hold.since_ms = None
+        self._shelf.since_ms = None
         if isinstance(definition, ReplyError):
             self._may_wait = self._keeps_check = False
             if args[0].upper() == b"PSYNC":  # A Redis tries SYNC next.
@@ -698,11 +698,11 @@ class ClientConnection(ClientSocket):
         return reached is not None
 
     def _wait_for_move(self) -> Deferred | None:
-        """Return what a held command waits for. None: it must fail."""
+        """Return what a shelved command waits for. None: it must fail."""
         server = self._server
-        self.before_hold()
+        self.before_shelving()
         park_ms = server.config.client.park_ms if self.ending.expects_input else 0
-        return self._hold.wait(server.held, server.now_ms, park_ms)
+        return self._shelf.wait(server.shelved, server.now_ms, park_ms)
 
     def hang_up(self) -> bytes:
         """Close the connection in place of a reply, and execute no later command. Return no bytes."""
@@ -781,8 +781,8 @@ class ClientConnection(ClientSocket):
         error = None if answer.refusal is None else self._upstream.refusal_error(answer.refusal)
         if error is not None:
             server.accounts.audit.note_unanswered(self, bundle.writes, error)
-        may_be_held = upstream.slots is not None or (pending.sent is not None and upstream.has_indexes())
-        if error is None and may_be_held and self._holds(pending, replies):
+        may_be_shelved = upstream.slots is not None or (pending.sent is not None and upstream.has_indexes())
+        if error is None and may_be_shelved and self._shelves(pending, replies):
             return
         if pending.ask is not None:
             data = self._ask_answered(pending.ask, answer, replies, error)
@@ -831,14 +831,14 @@ class ClientConnection(ClientSocket):
             self.renew_check()
         return data
 
-    def _holds(self, pending: Submitted, replies: Sequence[Reply]) -> bool:
-        """Answer the commands before one that was held, and let the others wait. Tell whether one does."""
+    def _shelves(self, pending: Submitted, replies: Sequence[Reply]) -> bool:
+        """Answer the commands before one that was shelved, and let the others wait. Tell whether one does."""
         ask = pending.ask
-        first = first_held(replies, pending.reads) if ask is None else len(replies) - 1
+        first = first_shelved(replies, pending.reads) if ask is None else len(replies) - 1
         error = replies[first] if first >= 0 else None
-        if first != 0 or not isinstance(error, Held):
-            self._hold.since_ms = None
-        if not isinstance(error, Held):
+        if first != 0 or not isinstance(error, Shelved):
+            self._shelf.since_ms = None
+        if not isinstance(error, Shelved):
             return False
         moved = None if error.is_behind else self._wait_for_move()
         has_failed = moved is None and not error.is_behind

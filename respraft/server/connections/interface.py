@@ -12,8 +12,8 @@ from respraft.runtime.output_limits import OutputLimits
 from respraft.runtime.scheduler import Scheduler
 from respraft.server.clients.busy import Busy
 from respraft.server.clients.draining import Draining
-from respraft.server.clients.held import HeldClients
 from respraft.server.clients.login_check import LoginCheck
+from respraft.server.clients.shelved import ShelvedClients
 from respraft.server.commands.views import ServerView
 from respraft.server.connections.upstream import Upstream
 
@@ -25,7 +25,7 @@ class Owner(ServerView, Protocol):
     draining: Draining
     login_check: LoginCheck
     hangs: Hangs
-    held: HeldClients
+    shelved: ShelvedClients
     limited_log: LimitedLog
     output_limits: OutputLimits
     scheduler: Scheduler

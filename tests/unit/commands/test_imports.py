@@ -108,7 +108,7 @@ def test_an_importer_may_send_what_other_sources_take_and_redis_7_4_refuses() ->
         assert node.refusal(line) and node.imported(line) in ([1], OK)
 
 
-def test_active_expiry_passes_each_held_key_once_also_after_a_restart() -> None:
+def test_active_expiry_passes_each_reprieved_key_once_also_after_a_restart() -> None:
     node = Node()
     for number in range(2 * EXPIRED_KEYS_MAX):
         node.imported(f"SET k{number} v PXAT {PAST + number}")
@@ -136,7 +136,7 @@ def test_an_import_ends_a_minute_after_its_last_renewal() -> None:
         assert node.refusal("RAFT.IMPORT " + line.format(node.id)).startswith("NOIMPORT ")
 
 
-def test_an_import_holds_its_keys_when_another_one_ends_but_not_those_of_earlier_ones() -> None:
+def test_an_import_reprieves_its_keys_when_another_one_ends_but_not_those_of_earlier_ones() -> None:
     node = Node()
     node.imported(f"SET first v PXAT {PAST}")
     first, node.id = node.id, node("RAFT.IMPORT BEGIN")
@@ -148,7 +148,7 @@ def test_an_import_holds_its_keys_when_another_one_ends_but_not_those_of_earlier
     assert (node("DBSIZE"), node.imported("PERSIST second")) == (1, 1)
 
 
-def test_the_write_of_another_client_makes_a_held_key_an_ordinary_one() -> None:
+def test_the_write_of_another_client_makes_a_reprieved_key_an_ordinary_one() -> None:
     node = Node()
     node.imported(f"SET expired 5 PXAT {PAST}")
     node.imported(f"SET live 5 PXAT {NOON_MS + 100}")
@@ -160,7 +160,7 @@ def test_the_write_of_another_client_makes_a_held_key_an_ordinary_one() -> None:
     assert (node("DBSIZE"), node("TTL expired"), node.imported("HEXISTS hash f1")) == (2, -1, 0)
 
 
-def test_a_long_command_of_the_importer_sees_held_keys() -> None:
+def test_a_long_command_of_the_importer_sees_reprieved_keys() -> None:
     node = Node()
     node.imported(f"SET k 1 PXAT {PAST}")
     node.wait(10)

@@ -117,8 +117,12 @@ def test_restarts_and_evictions_change_no_reply_and_no_row(seed: int) -> None:
             assert all(each in running for each, end_ms in leases.items() if end_ms > time_ms)
         if chance.random() < 0.3:
             entries = restless.expiry_index()
-            first_held = restless.machine._keyspace.imports.first_held()
-            due = [index_expiry(key[1:]) for key, value in entries.items() if imported_at(value) < first_held]
+            first_reprieved = restless.machine._keyspace.imports.first_reprieved()
+            due = [
+                index_expiry(key[1:])
+                for key, value in entries.items()
+                if imported_at(value) < first_reprieved
+            ]
             for node in nodes if due else ():
                 assert (node.machine.next_upkeep() or min(due) + 1) <= min(due), "a key would not expire"
             if chance.random() < 0.5:

@@ -8,7 +8,7 @@ from respraft.keyspace import pieces
 from respraft.keyspace.rows.record import RECORDS, SLOT_INDEX, VALUES
 from respraft.keyspace.shard_map import Move, Plan, SlotRange
 from respraft.replica.state_machine import CommittedBatch
-from respraft.resp.errors import Held, ReplyError
+from respraft.resp.errors import ReplyError, Shelved
 from respraft.resp.replies import RESP2, encode
 from tests.fixtures.record import collections, strings
 from tests.unit.commands.test_shards import Group
@@ -137,8 +137,8 @@ def test_a_frozen_range_is_read_in_the_source_and_written_nowhere(groups):
     verdict = stage(first, second, 2)
     assert first.machine.read([(0, [b"GET", b"b"])], first.time_ms, first.time_ms) == [b"1"]
     for reply in (first("INCR b"), first("FLUSHALL"), second("GET b"), second("INCR b")):
-        assert isinstance(reply, Held)
-    assert isinstance(first("""EVAL "redis.pcall('INCR', 'b') return 1" 0"""), Held)
+        assert isinstance(reply, Shelved)
+    assert isinstance(first("""EVAL "redis.pcall('INCR', 'b') return 1" 0"""), Shelved)
     finish(first, second, verdict)
     assert (first("GET b").code, second("INCR b")) == ("MOVED", 2)
 
@@ -165,7 +165,7 @@ def test_a_read_in_a_worker_sees_no_write_that_was_held():
         reads = [(position, 0, long_read), (2, 0, [b"GET", b"a"])]
         outcomes = first.machine.apply(CommittedBatch(index, first.time_ms, writes, [], reads))
         first.machine.commit({})
-        assert isinstance(outcomes[2], Held) and outcomes[3].run.finish() == [1, None]
+        assert isinstance(outcomes[2], Shelved) and outcomes[3].run.finish() == [1, None]
 
 
 @pytest.mark.parametrize("lead_ms", [-90_000, 9_000_000])
@@ -187,9 +187,11 @@ def test_from_level_5_the_source_answers_scans_without_the_range_that_it_has_giv
         source("SET c stays")
         shard(source, "GIVE", *stage(source, Group(2), 2, (3300, 3300)))
     lines = ["DBSIZE", "KEYS *", "SCAN 0 COUNT 1000", *["RANDOMKEY"] * 5]
-    assert all(isinstance(old(line), Held) for line in lines) and b"hides" not in old.machine.slots.encode()
+    assert (
+        all(isinstance(old(line), Shelved) for line in lines) and b"hides" not in old.machine.slots.encode()
+    )
     assert [new(line) for line in lines] == [1, [b"c"], [b"0", [b"c"]], *[b"c"] * 5]
-    assert (new("DEL c"), new("RANDOMKEY")) == (1, None) and isinstance(new("FLUSHALL"), Held)
+    assert (new("DEL c"), new("RANDOMKEY")) == (1, None) and isinstance(new("FLUSHALL"), Shelved)
 
 
 @pytest.mark.parametrize(("level", "code"), [(4, "EXECUTED"), (5, "OVERTAKEN")])

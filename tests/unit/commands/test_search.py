@@ -9,7 +9,7 @@ import pytest
 from respraft.engine.multi import encode_transaction
 from respraft.keyspace import indexes, upkeep
 from respraft.replica.state_machine import InWorker
-from respraft.resp.errors import Held, ReplyError
+from respraft.resp.errors import ReplyError, Shelved
 from respraft.resp.replies import OK, RESP2, RESP3, encode
 from respraft.search.entries import entry_of_hash
 from respraft.search.schema import parse_schema
@@ -213,7 +213,7 @@ def test_a_selective_query_has_the_same_charge_among_ten_times_the_keys():
 def test_an_index_is_built_over_many_entries_and_survives_restarts_meanwhile(keyspace):
     fill(keyspace, 2000)
     assert keyspace("FT.CREATE i SCHEMA t TAG") == OK
-    assert isinstance(search(keyspace, "*"), Held)
+    assert isinstance(search(keyspace, "*"), Shelved)
     assert keyspace.refusal("RAFT.IF none 0 FT.SEARCH i *").startswith("TRYAGAIN the index i is being built")
     assert 0 < keyspace("FT.INFO i")[b"percent_indexed"] < 0.5
     keyspace.restart()

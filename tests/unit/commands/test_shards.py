@@ -20,7 +20,7 @@ from respraft.keyspace.rows.record import PLACE_BYTES, RECORDS, SLOT_INDEX
 from respraft.keyspace.shard_map import Card, GroupNode, Move, Plan, ShardMap, SlotRange
 from respraft.keyspace.slots import by_slot, slot_of
 from respraft.replica.state_machine import LongWrite, Verdict
-from respraft.resp.errors import Held, ReplyError
+from respraft.resp.errors import ReplyError, Shelved
 from respraft.resp.replies import NULL_ARRAY, OK, RESP2, encode
 from respraft.storage.state_memory import MemoryStateStore
 from tests.support.long_commands import apply_entry
@@ -80,7 +80,7 @@ def test_a_dropped_request_is_redirected_if_its_error_cannot_be_stored(line):
     source = Group(2)
     source("SHARD PLAN", Plan((SlotRange(8192, 16383, 1),)))
     source("SHARD FREEZE 8192 16383 1")
-    assert isinstance(source.machine.drop_long(write, Verdict.KILLED), Held)
+    assert isinstance(source.machine.drop_long(write, Verdict.KILLED), Shelved)
 
 
 @pytest.mark.parametrize(

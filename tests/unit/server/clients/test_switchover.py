@@ -7,8 +7,8 @@ import pytest
 from respraft.resp.replies import OK
 from respraft.server.clients.drivers import Driver
 from respraft.server.clients.switchover import (
+    EMBARGO_MS,
     FINISH_MS,
-    HOLD_MS,
     LOOK_S,
     REFUSE_S,
     SILENT_MS,
@@ -42,7 +42,7 @@ class Nodes:
             direct_clients=lambda: [each.connection for each in self.peers],
             is_transferring=lambda: self.is_transferring,
             leads=lambda: self.leads,
-            hold_blocked=ignore,
+            embargo_blocked=ignore,
             announce=ignore,
         )
         node.link_up(3 - node_id)
@@ -92,7 +92,7 @@ def test_no_node_names_the_master_until_the_begun_writes_are_answered(nodes):
     assert all(each.resolved for each in questions)
 
 
-def test_a_held_write_runs_only_if_its_client_stays(nodes):
+def test_an_embargoed_write_runs_only_if_its_client_stays(nodes):
     leaving, staying = nodes.connect(), nodes.connect()
     nodes.transfer()
     leaving.send("INCR resent")
@@ -100,7 +100,7 @@ def test_a_held_write_runs_only_if_its_client_stays(nodes):
     nodes.sleep(SOON_S)
     assert not nodes.sentinel.must_wait and not nodes.keys()
     leaving.connection.eof_received()
-    nodes.sleep(HOLD_MS / 1000)
+    nodes.sleep(EMBARGO_MS / 1000)
     assert nodes.keys() == ["kept"]
     assert leaving.transport.closed and not leaving.take()
     assert not nodes.old.watches_input
@@ -118,7 +118,7 @@ def test_a_pipeline_that_has_begun_runs_whole(nodes):
     assert nodes.sentinel.must_wait and nodes.keys()[-1] == "last"
 
 
-def test_a_shared_connection_that_never_rests_is_held_too(nodes):
+def test_a_shared_connection_that_never_rests_is_embargoed_too(nodes):
     peer = nodes.connect()
     peer.send("INCR begun")
     nodes.transfer()
@@ -166,7 +166,7 @@ def test_a_silent_client_with_half_a_request_delays_nothing(nodes):
 
 
 @pytest.mark.parametrize(("quiet_s", "succeeds"), [(USED_S + 1, True), (0, False)])
-def test_nothing_is_held_without_sentinel_clients_or_a_new_leader(nodes, quiet_s, succeeds):
+def test_nothing_is_embargoed_without_sentinel_clients_or_a_new_leader(nodes, quiet_s, succeeds):
     peer = nodes.connect()
     nodes.sleep(quiet_s)
     nodes.transfer(succeeds=succeeds)
@@ -185,13 +185,13 @@ def test_every_wait_ends_if_messages_are_lost_and_a_write_hangs(nodes):
     assert question.resolved and nodes.keys() == ["hanging", "held"]
 
 
-def test_a_second_transfer_during_the_hold_gets_its_own(nodes):
+def test_a_second_transfer_during_the_embargo_gets_its_own(nodes):
     nodes.transfer()
     nodes.sleep(SOON_S)
     peer = nodes.connect()
     peer.send("INCR begun")
     nodes.transfer()
-    nodes.sleep(HOLD_MS / 1000 + SOON_S)
+    nodes.sleep(EMBARGO_MS / 1000 + SOON_S)
     assert nodes.sentinel.must_wait
     peer.answer(1)
     peer.send("INCR held")
@@ -199,7 +199,7 @@ def test_a_second_transfer_during_the_hold_gets_its_own(nodes):
     assert not nodes.sentinel.must_wait and nodes.keys() == ["begun"]
 
 
-def test_client_unpause_does_not_end_the_hold(nodes):
+def test_client_unpause_does_not_end_the_embargo(nodes):
     peer = nodes.connect()
     nodes.transfer()
     peer.send("INCR k")

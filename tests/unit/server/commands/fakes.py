@@ -32,11 +32,11 @@ from respraft.server.clients.busy import Busy
 from respraft.server.clients.disabled import DisabledCommands
 from respraft.server.clients.draining import Draining
 from respraft.server.clients.drivers import Driver, Drivers
-from respraft.server.clients.held import HeldClients
 from respraft.server.clients.login_check import LoginCheck
 from respraft.server.clients.multi import Transaction, Watch
 from respraft.server.clients.pause import Pause
 from respraft.server.clients.proxies import Proxies
+from respraft.server.clients.shelved import ShelvedClients
 from respraft.server.clients.switchover import Switchover
 from respraft.server.clients.tracking import Tracking, TrackingTable
 from respraft.server.clients.waiting import WaitingClients
@@ -421,7 +421,7 @@ class FakeServer(Upstream):
         self.login_check = LoginCheck(config.client, lambda: table, self.accounts)
         self.disabled = DisabledCommands(frozenset(), dict, lambda _level: True, lambda: None)
         self.blocked = BlockedClients(self, self.effects, timers, self.stats.meter, table.lookup)
-        self.held = HeldClients(timers, self.effects)
+        self.shelved = ShelvedClients(timers, self.effects)
         self.waiting = WaitingClients(cut_off_ms=lambda: 0, is_stalled=lambda: False)
         self.proxies = Proxies(
             None,
@@ -443,7 +443,7 @@ class FakeServer(Upstream):
             direct_clients=list,
             is_transferring=bool,
             leads=bool,
-            hold_blocked=ignore,
+            embargo_blocked=ignore,
             announce=ignore,
         )
         self.tracking = TrackingTable(make_effects(), table, ignore, subscribes=bool)

@@ -3,7 +3,7 @@
 import pytest
 
 from respraft.resp.replies import OK, Verbatim
-from respraft.server.clients.multi import HELD, Transaction
+from respraft.server.clients.multi import PAUSED, Transaction
 from respraft.server.commands.client import NAME_BYTES_MAX
 from respraft.server.commands.views import NO_REPLY
 from tests.unit.server.commands.fakes import FakeServer
@@ -210,9 +210,9 @@ def test_pause_takes_milliseconds_and_a_mode() -> None:
     server = FakeServer()
     check = server.pause.check(server.caller, server.table.check)
     assert server.run(b"CLIENT PAUSE 10 write") is OK
-    assert (check([b"GET", b"a"]).name, check([b"DEL", b"a"]).name) == (b"GET", HELD)
+    assert (check([b"GET", b"a"]).name, check([b"DEL", b"a"]).name) == (b"GET", PAUSED)
     assert server.run(b"CLIENT PAUSE 1500") is OK
-    assert check([b"GET", b"a"]).name == HELD
+    assert check([b"GET", b"a"]).name == PAUSED
     assert [timer.when() for timer in server.timers.handles] == [0.01, 1.5]
     assert server.run(b"CLIENT UNPAUSE") is OK
     assert not server.pause.active

@@ -7,16 +7,16 @@ from typing import Any, Final
 from respraft.engine.effects import MAP_CHANGED
 from respraft.node.interface import EffectReceiver
 from respraft.replica.state_machine import Command
-from respraft.resp.errors import Held
+from respraft.resp.errors import Shelved
 from respraft.resp.replies import OK, Reply
 from respraft.runtime.deferred import Deferred
 from respraft.runtime.effect_queue import EffectQueue
 
-HELD_MS: Final = 250.0
-"""A held command is tried again after so long, if the map has not changed before."""
+SHELVED_MS: Final = 250.0
+"""A shelved command is tried again after so long, if the map has not changed before."""
 
 
-class HeldClients(EffectReceiver):
+class ShelvedClients(EffectReceiver):
     def __init__(self, loop: asyncio.AbstractEventLoop, effects: EffectQueue) -> None:
         self._loop = loop
         self._effects = effects
@@ -48,31 +48,31 @@ class HeldClients(EffectReceiver):
         reply.resolve(OK)
 
 
-class Hold:
-    """For how long the next command of one client has been held."""
+class Shelf:
+    """For how long the next command of one client has been shelved."""
 
     __slots__ = ("since_ms",)
 
     def __init__(self) -> None:
         self.since_ms: float | None = None
 
-    def wait(self, held: HeldClients, now_ms: float, park_ms: int) -> Deferred | None:
+    def wait(self, shelved: ShelvedClients, now_ms: float, park_ms: int) -> Deferred | None:
         """Return what the command waits for. None: it has waited for `park_ms`, and must fail.
 
         The rest of its pipeline then does not wait again.
         """
         if self.since_ms is None:
             self.since_ms = now_ms
-            held.commands += 1
+            shelved.commands += 1
         left_ms = self.since_ms + park_ms - now_ms
-        return held.wait(min(left_ms, HELD_MS) / 1000) if left_ms > 0 else None
+        return shelved.wait(min(left_ms, SHELVED_MS) / 1000) if left_ms > 0 else None
 
 
-def first_held(replies: Sequence[Reply], reads: Sequence[tuple[int, Command]]) -> int:
-    """Return the position from which a bundle can be sent again, because a command is held; or -1."""
+def first_shelved(replies: Sequence[Reply], reads: Sequence[tuple[int, Command]]) -> int:
+    """Return the position from which a bundle can be sent again, because a command is shelved; or -1."""
     for first, reply in enumerate(replies):
-        if isinstance(reply, Held):
+        if isinstance(reply, Shelved):
             of_reads = {before + number for number, (before, _) in enumerate(reads)}
-            later = [isinstance(replies[at], Held) or at in of_reads for at in range(first, len(replies))]
+            later = [isinstance(replies[at], Shelved) or at in of_reads for at in range(first, len(replies))]
             return first if all(later) else -1
     return -1
