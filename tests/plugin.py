@@ -59,7 +59,8 @@ def pytest_collection() -> None:
 @pytest.hookimpl(tryfirst=True)  # Before -m looks at the markers.
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Add the markers that follow from `tests/stages.py`, and apply --quick and --all-examples."""
-    if not config.getoption("--all-examples") and config.getoption("--hypothesis-profile") != NEW_SEEDS:
+    runs_all = config.getoption("--all-examples")
+    if not runs_all and config.getoption("--hypothesis-profile") != NEW_SEEDS:
         example_counts.shorten(items)
     left = left_to_release(item.nodeid for item in items if not item.get_closest_marker("quick"))
     for item in items:
@@ -71,7 +72,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
                 item.add_marker("slow")
         if item.get_closest_marker("release"):
             item.add_marker("slow")
-        has_run = item.nodeid.startswith(ONLY_ONCE) and not item.get_closest_marker("slow")
+        has_run = not runs_all and item.nodeid.startswith(ONLY_ONCE) and not item.get_closest_marker("slow")
         if item.nodeid.startswith(COMPILED) and not has_run and not item.get_closest_marker("interpreted"):
             item.add_marker("compiled")
 

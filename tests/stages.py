@@ -49,8 +49,8 @@ ONLY_ONCE: Final = (
     "tests/unit/lua/test_attacks.py",
     "tests/unit/lua/test_reuse.py",
 )
-"""Exceptions to `COMPILED`: their subject is mostly interpreted, or written in Lua. Their quick tests do not
-run a second time."""
+"""Exceptions to `COMPILED`: their subject is mostly interpreted, or written in Lua. Their quick tests run a
+second time only in the stage `release`."""
 
 WITH_WATCHDOG: Final = (
     "tests/integration/test_bad_entries.py",
