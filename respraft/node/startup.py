@@ -109,10 +109,10 @@ def check_format(store: StateStore, path: Path, log_store: LogStore | None = Non
 
 
 def _converts_at_start(store: StateStore, log_store: LogStore, *, has_format: bool) -> bool:
-    """Return whether a keyspace may have rows of the first release that no other node is running on.
+    """Return whether a keyspace may have rows of the first release that no other member has used as they are.
 
     That release cannot run beside later ones, so all nodes convert its state at their start. But if 0.1.0 or
-    0.2.0 has used the state, other members may still run it, and this node must get the same results.
+    0.2.0 has used the state, the log may have entries that ran on the old rows, and must do so again here.
     """
     if at_level(int(store.get(META_PREFIX + META_LEVEL) or 1)).converts_old_rows:
         return False

@@ -198,8 +198,7 @@ ELEMENTS_MAX: Final = {
     Kind.ANYWHERE: 1000,
 }
 """How many keys, pairs or options one command may name. The work for each of them is bounded, so this limit
-bounds the work of the command before it runs. A read or write with more is a long command.
-Below feature level 3 it is refused before it enters the log."""
+bounds the work of the command before it runs. A read or write with more is a long command."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
