@@ -159,11 +159,13 @@ class LevelWait:
         """Return why this node serves no clients because of the level, or ""."""
         if not self.active:
             return ""
-        holds = {self._core.node_id: self._held_level, **{each: peers[each].held_level for each in peers}}
-        if self.level == self._live and (low := [each for each in holds if 0 < holds[each] < self._live]):
-            return (
-                f"node {min(low)} holds the feature level below {self._live}, where this release serves "
-                "nobody. Confirm the last upgrade first: run `respraft member confirm-upgrade` with the "
-                "address of a node of the earlier release"
-            )
+        if self.level == self._live:
+            too_low = f"holds the feature level below {self._live}, where this release serves nobody"
+            if holders := [each for each, peer in peers.items() if 0 < peer.held_level < self._live]:
+                return (
+                    f"node {min(holders)} {too_low}. If it runs the earlier release, send it `respraft member "
+                    "confirm-upgrade`. Otherwise remove its cluster.feature_level_max"
+                )
+            if 0 < self._held_level < self._live and self._core.leader == self._core.node_id:
+                return f"{too_low}. Remove cluster.feature_level_max, or raise it"
         return "" if self._core.leader == NOBODY else "waits for the leader to raise the feature level"

@@ -244,3 +244,13 @@ def test_old_data_is_not_served_for_as_long_as_a_peer_holds_its_level() -> None:
     assert [answer.refusal for answer in node.answers["writer"]] == [Refusal.NO_LEADER]
     is_ready, reason = node.replica.readiness.check()
     assert not is_ready and reason.startswith(f"node 3 holds the feature level below {LIVE}")
+
+
+def test_a_founder_with_a_low_hold_names_its_setting() -> None:
+    cluster = Cluster(1, form=False, level=NEW)
+    node = cluster.nodes[1]
+    cluster.crash(1)
+    node.held_level = LIVE - 1
+    cluster.restart(1)
+    cluster.until(lambda: cluster.leader_id() == 1)
+    assert "Remove cluster.feature_level_max" in node.replica.readiness.check()[1]
