@@ -100,13 +100,16 @@ def unpack_entries(packed: bytes, file: BackupPath, history: str) -> tuple[list[
 
 def _decompressed(packed: bytes, file: BackupPath) -> bytes:
     """Return the content of the first frame. `zstd.decompress` would take more frames, of any size."""
-    size = zstd.get_frame_info(packed).decompressed_size
+    try:
+        size = zstd.get_frame_info(packed).decompressed_size
+    except zstd.ZstdError:
+        raise BadBackup(f"{file} is damaged: it does not begin like a file of the archive") from None
     if not size or size > CONTENT_BYTES_MAX:
         raise BadBackup(f"{file} is damaged: its size is wrong")
     frame = zstd.ZstdDecompressor()
     content = frame.decompress(packed, max_length=size + 1)
     if not frame.eof:
-        raise BadBackup(f"{file} is damaged: its size is wrong")
+        raise BadBackup(f"{file} is damaged: it is cut off, or its size is wrong")
     return content
 
 

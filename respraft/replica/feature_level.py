@@ -163,8 +163,8 @@ class LevelWait:
             too_low = f"holds the feature level below {self._live}, where this release serves nobody"
             if holders := [each for each, peer in peers.items() if 0 < peer.held_level < self._live]:
                 return (
-                    f"node {min(holders)} {too_low}. If it runs the earlier release, send it `respraft member "
-                    "confirm-upgrade`. Otherwise remove its cluster.feature_level_max"
+                    f"node {min(holders)} {too_low}. If it runs the earlier release, send it `respraft "
+                    "member confirm-upgrade`. Otherwise remove its cluster.feature_level_max"
                 )
             if 0 < self._held_level < self._live and self._core.leader == self._core.node_id:
                 return f"{too_low}. Remove cluster.feature_level_max, or raise it"

@@ -45,7 +45,7 @@ def test_a_file_has_its_size_and_a_checksum(file: BackupPath) -> None:
 def test_a_file_that_was_cut_off_anywhere_is_refused(file: BackupPath) -> None:
     packed = file.read_bytes()
     for size in range(len(packed)):
-        with pytest.raises(BadBackup, match="is damaged"):
+        with pytest.raises(BadBackup, match="is damaged: it (is cut off|does not begin like)"):
             unpack_entries(packed[:size], file, HISTORY)
 
 
