@@ -30,10 +30,16 @@ def check(scene: str, sample: int = SAMPLE) -> None:
     check_cases(stages, cases, lambda count: count >= sample)
 
 
-@pytest.mark.parametrize("sample", [SMALL_SAMPLE, pytest.param(SAMPLE, marks=pytest.mark.release)])
+@pytest.mark.parametrize("scene", [each for each in QUORUM_SCENES if not each.startswith("5-replace")])
+def test_a_quorum_that_returns_commits_in_a_few_cases(scene: str) -> None:
+    """The scenes that are left out have so many cases that listing them takes long."""
+    check(scene, SMALL_SAMPLE)
+
+
+@pytest.mark.release
 @pytest.mark.parametrize("scene", QUORUM_SCENES)
-def test_a_quorum_that_returns_commits(scene: str, sample: int) -> None:
-    check(scene, sample)
+def test_a_quorum_that_returns_commits(scene: str) -> None:
+    check(scene)
 
 
 @pytest.mark.release

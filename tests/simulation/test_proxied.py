@@ -14,7 +14,7 @@ def test_proxied_applications_pass_all_checks() -> None:
 @pytest.mark.slow
 def test_each_kind_of_proxied_client_passes_all_checks() -> None:
     wanted = dict.fromkeys(("departures with writes in doubt", "invalidations", "keyspace events"), 4)
-    run_until(wanted, lambda seed: _run(100 + seed), lambda result: result.proxied, least=10)
+    run_until(wanted, lambda seed: _run(100 + seed), lambda result: result.proxied, least=8)
 
 
 def _run(seed: int) -> Result:

@@ -19,7 +19,7 @@ run = partial(run_seed, kind=StoppedSimulation)
 
 
 def test_a_quorum_serves_old_data() -> None:
-    run_until({"quorums alone"}, partial(run, overrides=SMALL), lambda result: result.stopped)
+    run_until({"quorums alone"}, partial(run, overrides=SMALL), lambda result: result.stopped, noted=[2])
 
 
 @pytest.mark.slow

@@ -18,6 +18,7 @@ def test_accidents_leave_no_second_cluster_in_use():
     assert run(0).trace_digest == run(0).trace_digest
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("seed", [724, 792, 1012, 1495, 1529, 1676, 1696])
 def test_old_copies_moved_disks_and_quick_restarts_raise_no_false_alarm(seed):
     passed(run(seed))
