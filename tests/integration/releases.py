@@ -51,6 +51,11 @@ _READS: Final = {
 }
 
 
+def previous_code(directory: Path, parts: tuple[str, ...] = ("respraft", "conf")) -> Path:
+    """Return `code_of` the release before this one."""
+    return code_of(COMMITS[PREVIOUS], directory, parts)
+
+
 def code_of(commit: str, directory: Path, parts: tuple[str, ...] = ("respraft", "conf")) -> Path:
     """Return a directory with links to parts of a commit, which nobody may change.
 

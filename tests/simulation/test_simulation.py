@@ -55,7 +55,7 @@ def test_snapshots_resume_with_other_sources_and_damaged_files() -> None:
     run_until(wanted, partial(run_seed, overrides=RESUMES), lambda result: result.resumes)
 
 
-def test_no_handler_of_the_product_takes_a_power_failure_for_an_internal_error() -> None:
+def test_the_product_never_takes_a_power_failure_for_an_internal_error() -> None:
     assert not issubclass(ProcessDied, Exception)
 
 

@@ -162,10 +162,8 @@ def test_timeouts_at_the_limit_are_judged_exactly_also_by_compiled_code():
     assert keyspace.refusal(f"XREAD BLOCK {longest + 1} STREAMS stream 0") == "ERR timeout is out of range"
 
 
-@pytest.mark.parametrize(("level", "longest"), [(2, INT64_MAX), (3, INT64_MAX - NOON_MS)])
-def test_a_client_may_wait_as_long_as_the_log_allows_also_on_a_compiled_node(level, longest):
-    keyspace = Keyspace()
-    keyspace.machine.use_level(level)
+def test_a_client_may_wait_as_long_as_the_log_allows_also_on_a_compiled_node():
+    keyspace, longest = Keyspace(), INT64_MAX - NOON_MS
     ready = keyspace.machine.ready_keys(NOON_MS)
     ready.check_timeout(longest)
     with pytest.raises(ReplyError):

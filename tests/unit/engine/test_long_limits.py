@@ -5,10 +5,9 @@ import tracemalloc
 
 import pytest
 
-from respraft.commands.registry import KEYSPACE, KEYSPACE_COMMANDS, lookup
+from respraft.commands.registry import KEYSPACE, lookup
 from respraft.engine import budget as limits
 from respraft.engine import executor
-from respraft.engine.catalog.table import CommandTable
 from respraft.engine.effects import ALL_EFFECTS
 from respraft.engine.long.packed_effects import PackedEffects
 from respraft.engine.multi import decode_transaction, encode_transaction, first_arguments, is_larger
@@ -177,11 +176,8 @@ def test_a_script_that_was_refused_at_level_2_replays_with_that_refusal():
     assert node.run(words("EXISTS", "k")) == 0
 
 
-def test_very_many_arguments_enter_the_log_only_when_all_nodes_know_long_commands():
+def test_very_many_arguments_enter_the_log_but_fail_in_entries_from_before_long_commands():
     command = TOO_MUCH["arguments"][0]
-    assert (
-        "too many arguments" in CommandTable(KEYSPACE_COMMANDS, lambda level: level <= 2).check(command).text
-    )
     assert KEYSPACE.check(command) is lookup(b"DEL")
     assert "wrong number of arguments" in Node(level=2).first_try(command).text
 

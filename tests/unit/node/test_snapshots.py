@@ -36,7 +36,7 @@ class Surroundings:
         self.events: list[str] = []
         retention = Retention(RaftConfig(), 0)
         self.learners: list[int] = []
-        self.lag = SimpleNamespace(learners=lambda: self.learners)
+        self.membership = SimpleNamespace(learners=lambda: self.learners)
         self.snapshots = SimpleNamespace(retention=retention, obstacle=retention.obstacle)
         self._store = store
         self._changed = asyncio.Event()

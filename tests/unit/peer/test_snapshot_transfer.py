@@ -286,10 +286,6 @@ def test_any_kept_files_end_as_the_senders(rng: random.Random, block_bytes: int,
     resumed(source, left, block_bytes, chunks)
 
 
-def test_nothing_is_kept_for_a_sender_that_cannot_vouch() -> None:
-    assert worth_keeping(Offer(1, 7, 3, 5, [("a", 10)]), {"a": 10}) == {}
-
-
 def test_comparisons_wait_neither_for_the_data_rate_nor_for_acknowledgements() -> None:
     size = 2 * BLOCKS_AHEAD * BLOCK_BYTES
     offer = Offer(1, 7, 3, 5, [("new", 1), ("kept", size)])

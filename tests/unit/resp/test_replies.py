@@ -144,8 +144,8 @@ def test_a_client_library_reads_the_same_values(reply: Reply) -> None:
 
 
 @pytest.mark.parametrize("protocol", [RESP2, RESP3])
-def test_a_held_command_gets_tryagain(protocol):
-    assert encode(errors.Held(is_behind=False), protocol).startswith(b"-TRYAGAIN ")
+def test_a_shelved_command_gets_tryagain(protocol):
+    assert encode(errors.Shelved(is_behind=False), protocol).startswith(b"-TRYAGAIN ")
 
 
 def test_a_reply_of_many_small_parts_needs_little_memory() -> None:

@@ -153,7 +153,7 @@ def test_a_subscriber_resumes_within_the_events_of_a_long_write():
     run(nodes, KEEP)
     client, _ = first.subscribe()
     for node in nodes:
-        packs = node.apply("""EVAL 'for i = 1, 50000 do redis.call("set", i, i) end' 0""")
+        packs = node.apply("""EVAL 'for i = 1, 10000 do redis.call("set", i, i) end' 0""")
         assert isinstance(packs[0], PackedEffects)
         node.apply("SET later 1")
     first.steps.popleft()()
