@@ -11,18 +11,17 @@ import redis
 
 from tests.chaos.proxy import Proxy, Rule
 from tests.integration.clocks import clock_ahead
-from tests.integration.cluster import PATIENT, REPOSITORY
+from tests.integration.cluster import PATIENT
 from tests.integration.commands import address, respraft
 from tests.integration.eventually import eventually
-from tests.integration.releases import COMMITS, code_of
 
 FULL = {"free_bytes_min": 1 << 40, "free_bytes_warn": 1 << 40}
 
 
-def with_learner(cluster, code=REPOSITORY):
+def with_learner(cluster):
     """Start the voters, and add a learner with the next id."""
     learner = len(cluster.nodes) + 1
-    cluster.newcomer(learner, code)
+    cluster.newcomer(learner)
     with cluster.start(*range(1, learner)).client(1) as client:
         client.execute_command("RAFT.NODE", "ADD", learner, address(cluster, learner), "LEARNER")
     cluster.wait_ready(learner)
@@ -71,21 +70,6 @@ def test_the_full_disk_of_a_learner_is_a_finding_and_refuses_no_write(make_clust
         client.execute_command("RAFT.NODE", "REMOVE", 2)
     eventually(lambda: not note.exists())
     assert "respraft_learner_lag_seconds{" not in cluster.http(1, "/metrics")[1]
-
-
-def test_a_learner_of_an_older_release_cannot_report_its_full_disk(make_cluster, tmp_path):
-    cluster = make_cluster(nodes=1, settings={**PATIENT, "cluster": {"feature_level_max": 7}})
-    with_learner(cluster, code_of(COMMITS["0.7.0"], tmp_path))
-    cluster.stop(2)
-    cluster.configure(2, storage=FULL)
-    cluster.start(2)
-    eventually(lambda: "is nearly full" in cluster.log_text(2))
-    with cluster.client(1) as voter, cluster.client(2) as learner:
-        end_s = time.monotonic() + 2  # It repeats its report each second.
-        while time.monotonic() < end_s:
-            assert not is_refused(learner) and not is_refused(voter)
-    eventually(lambda: lag(cluster, 1) < 1)
-    assert findings(status(cluster, 1)) == {}
 
 
 def test_commands_for_all_nodes_do_not_wait_for_a_frozen_learner(make_cluster):

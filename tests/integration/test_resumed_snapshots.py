@@ -8,15 +8,13 @@ from typing import Final
 import pytest
 
 from tests.integration.certificates import Files
-from tests.integration.cluster import PATIENT, REPOSITORY, Cluster, ClusterFactory, merged
+from tests.integration.cluster import Cluster, ClusterFactory, merged
 from tests.integration.eventually import eventually
-from tests.integration.releases import COMMITS, code_of
 from tests.integration.test_snapshots import (
     CUT_OFTEN,
     arriving_bytes,
     assert_serves,
     left_behind,
-    pictures,
     state_numbers,
 )
 
@@ -102,26 +100,3 @@ def test_a_removed_node_removes_the_files(make_cluster: ClusterFactory) -> None:
         client.execute_command("RAFT.NODE", "REMOVE", follower)
     cluster.launch(follower)
     eventually(lambda: not list(cluster.nodes[follower].data.glob("**/state/2")), what="the files are gone")
-
-
-def test_release_0_7_0_removes_kept_files_and_receives_a_whole_snapshot(tmp_path: Path) -> None:
-    settings = merged(PATIENT, SLOW, {"cluster": {"feature_level_max": 7}})
-    with Cluster(tmp_path / "cluster", settings=settings) as cluster:
-        follower = cluster.start().followers()[0]
-        values = left_behind(cluster, follower)
-        interrupt(cluster, follower)
-        cluster.nodes[follower].code = code_of(COMMITS["0.7.0"], tmp_path)
-        finish(cluster, follower, values)
-        eventually(lambda: not pictures(cluster), what="the sender has ended the transfer")
-
-
-def test_nothing_is_kept_for_a_sender_of_release_0_7_0(tmp_path: Path) -> None:
-    with Cluster(tmp_path / "cluster", settings=merged(PATIENT, SLOW)) as cluster:
-        for node in cluster.nodes.values():
-            node.code = code_of(COMMITS["0.7.0"], tmp_path)
-        follower = cluster.start().followers()[0]
-        values = left_behind(cluster, follower)
-        cluster.nodes[follower].code = REPOSITORY
-        interrupt(cluster, follower)
-        finish(cluster, follower, values)
-        assert COMPARED not in cluster.log_text(follower)

@@ -12,14 +12,14 @@ from tests.integration.cluster import PATIENT, REPOSITORY, STEADY
 from tests.integration.eventually import eventually
 from tests.integration.groups import Sharded
 from tests.integration.ports import LOOPBACK, free_ports
-from tests.integration.releases import COMMITS, code_of
+from tests.integration.releases import previous_code
 from tests.integration.test_library import STEADY_MS, Nodes
 from tests.integration.test_membership import address, members, run, settled, voters
 
 
 @pytest.fixture
 def release(tmp_path):
-    return code_of(COMMITS["0.7.0"], tmp_path)
+    return previous_code(tmp_path)
 
 
 def leave_uncommitted(cluster, number, start):
@@ -42,7 +42,7 @@ def leave_uncommitted(cluster, number, start):
         cluster.configure(each)
 
 
-@pytest.mark.parametrize(("others", "first_joiner"), [("new", "runs"), ("0.7.0", "is gone")])
+@pytest.mark.parametrize(("others", "first_joiner"), [("new", "runs"), ("previous", "is gone")])
 def test_an_old_leader_follows_the_member_that_has_got_the_id_of_its_joiner(
     make_cluster, request, others, first_joiner
 ):
@@ -124,7 +124,7 @@ def joiner(nodes: Nodes, member: respraft.Member, directory: Path) -> respraft.N
     )
 
 
-@pytest.mark.parametrize("leader", [1, 2], ids=["new leader", "leader of 0.7.0"])
+@pytest.mark.parametrize("leader", [1, 2], ids=["new leader", "previous leader"])
 def test_nodes_of_two_releases_join_move_and_leave(make_cluster, release, leader):
     cluster = make_cluster(settings={**PATIENT, **STEADY})
     cluster.nodes[2].code = release
