@@ -65,6 +65,7 @@ WITH_WATCHDOG: Final = (
 """Tests in which forked nodes start their watchdog. Nodes in new interpreters always do."""
 
 RELEASE: Final = {
+    "benchmarks/tests/test_library.py": "tests/integration/test_library.py",
     "benchmarks/tests/test_standby.py": "benchmarks/tests/test_zones.py",
     "tests/compat/applications/languages/test_java_sample.py": "tests/integration/proxy/test_failures.py",
     "tests/integration/swapping/test_round_trip.py": "tests/integration/swapping/test_back_lengths.py",
@@ -91,6 +92,11 @@ RELEASE: Final = {
         "tests/integration/test_point_in_time.py::test_an_accident_is_found_and_undone"
     ),
     "tests/integration/test_standby.py": "tests/integration/belonging/test_old_site.py",
+    "tests/project/test_release.py::"
+    "test_the_tests_of_cibuildwheel_pass_with_only_a_wheel_and_their_listed_sources": (
+        "tests/project/test_release.py::"
+        "test_the_wheel_of_the_sdist_has_the_package_and_the_manual_and_nothing_else"
+    ),
 }
 """Drills that are left to the stage `release`, each with the shorter tests of the same code that CI runs."""
 
@@ -99,22 +105,42 @@ SAMPLED: Final = {
     "tests/compat/idioms/test_idioms.py::test_on_redis": 8,
     "tests/compat/idioms/test_idioms.py::test_on_respraft": 4,
     "tests/compat/test_redis_cluster.py::test_random_sequences_get_the_replies_of_redis_cluster": 6,
+    "tests/integration/library/test_kit.py::test_the_first_careless_call_is_named": 4,
     "tests/integration/test_access_routes.py::test_a_rule_with_the_name_of_a_command_holds_everywhere": 4,
+    "tests/integration/test_bad_entries.py::test_a_read_does_not_end_node_after_node": 2,
+    "tests/integration/test_bad_entries.py::"
+    "test_an_acknowledged_write_that_fails_in_a_replay_is_not_dropped": 2,
+    "tests/integration/test_bad_entries.py::test_the_cluster_serves_again_without_a_person": 3,
+    "tests/integration/test_invalidations.py::"
+    "test_reads_and_writes_in_any_order_invalidate_what_they_do_on_redis": 3,
+    "tests/integration/test_learners.py::"
+    "test_the_lag_outlasts_the_loss_of_either_site_and_restarts_with_a_wrong_clock": 2,
     "tests/integration/test_library_examples.py::"
     "test_a_machine_is_deterministic_and_the_same_on_all_nodes": 3,
     "tests/integration/test_library_examples.py::"
+    "test_the_web_service_has_one_scheduler_and_outlives_its_node": 2,
+    "tests/integration/test_library_examples.py::"
     "test_three_programs_share_their_state_and_end_with_their_input": 4,
     "tests/integration/test_manual_procedures.py::test_a_disk_is_replaced_however_the_cluster_was_formed": 3,
+    "tests/integration/test_uncommitted_changes.py::test_nodes_of_two_releases_join_move_and_leave": 2,
     "tests/integration/test_wire.py::test_random_pipelines_get_the_replies_of_redis": 4,
     "tests/project/test_alert_targets.py::test_each_situation_has_its_alerts": 4,
+    "tests/simulation/restores/test_archiver.py::"
+    "test_a_mount_that_returns_during_a_start_gets_the_entries_that_it_has_missed": 4,
     "tests/unit/commands/test_ranking.py::test_neighbours_are_the_nearest_and_no_cache_changes_a_byte": 3,
     "tests/unit/commands/test_search.py::test_queries_agree_with_a_filter_under_churn": 4,
     "tests/unit/commands/test_stream_options.py::test_random_sequences_get_the_replies_of_redis": 4,
+    "tests/unit/engine/test_cold_rows.py::test_all_tries_of_a_cold_read_cost_in_proportion_to_its_rows": 3,
     "tests/unit/engine/test_twins.py::test_twins_agree": 3,
     "tests/unit/keyspace/test_caches.py::"
     "test_evictions_flushes_and_undone_transactions_change_no_reply_and_no_row": 3,
     "tests/unit/lua/test_operands.py::test_a_slow_step_soon_reaches_the_limit": 3,
     "tests/unit/raft/test_random_runs.py::test_random_runs_keep_the_invariants": 4,
+    "tests/unit/raft/test_slow_elections.py::"
+    "test_nodes_elect_a_leader_if_a_round_trip_exceeds_the_timeout": 3,
+    "tests/unit/raft/test_slow_elections.py::test_nodes_with_slow_disks_replace_their_leader": 3,
+    "tests/unit/storage/test_damage.py::test_flipped_bits_in_each_byte_of_a_record": 2,
+    "tests/unit/storage/test_damage.py::test_flipped_bits_in_the_manifest": 2,
 }
 """Sweeps over seeds, sizes or many similar cases, each with a number: CI runs one in so many cases, and the
 stage `release` the others. A case that is marked `quick` always runs."""
