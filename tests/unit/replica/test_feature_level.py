@@ -121,8 +121,9 @@ def test_a_transaction_counts_for_what_the_level_at_its_place_in_the_log_says() 
     allowed = encode_transaction([[b"SET", b"old", b"1"], *commands], [0] * 20_001)
     refused = encode_transaction([[b"SET", b"new", b"1"], *commands], [0] * 20_001)
     assert cluster.ask(leader.id, allowed) == [[OK, *[None] * 20_000]]
-    stop_all_and_start(cluster, 1, 2, 3)
-    cluster.until(lambda: levels(cluster) == {NEW})
+    stop_all_and_start(cluster, 1, 2, 3, level=2)  # Later levels would give it to a worker.
+    cluster.until(lambda: levels(cluster) == {2})
+    cluster.advance(100)
     [reply] = cluster.ask(leader.id, refused)
     assert isinstance(reply, ReplyError) and "too much work" in reply.text
     flushed, replays, _ = cluster.nodes.values()
@@ -196,11 +197,11 @@ def test_a_new_cluster_that_loses_a_member_serves_at_the_live_level() -> None:
     assert levels(cluster) == {LIVE}
 
 
-def stop_all_and_start(cluster: Cluster, *node_ids: int) -> None:
-    """Kill all nodes, and start some with this release."""
+def stop_all_and_start(cluster: Cluster, *node_ids: int, level: int = NEW) -> None:
+    """Kill all nodes, and start some with a release that supports `level`."""
     for node in cluster.live():
         cluster.crash(node.id)
-        node.level = NEW
+        node.level = level
     for node_id in node_ids:
         cluster.restart(node_id)
 
