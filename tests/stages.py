@@ -23,6 +23,7 @@ COMPILED: Final = (
     "tests/unit/resp/test_requests.py",
     "tests/unit/server/clients/test_login_check.py::"
     "test_a_refused_request_is_freed_without_the_garbage_collector",
+    "tests/integration/proxy/test_closers.py",
     "tests/integration/proxy/test_departures.py",
     "tests/integration/proxy/test_resuming.py",
     "tests/integration/proxy/test_tracking.py",

@@ -5,7 +5,7 @@ from contextlib import ExitStack, closing
 import pytest
 
 from tests.integration.proxy.harness import ProxyProcess
-from tests.integration.proxy.stage import Setup
+from tests.integration.proxy.stage import Setup, ask
 from tests.integration.proxy.switchboard import NEVER, Switchboard
 
 
@@ -26,3 +26,13 @@ def at(shared):
         setup.direct.flushall()
         setup.set_user("reset", "on", ">secret", "~app:*", "&*", "+@all")
         yield setup
+
+
+@pytest.fixture(params=["the same node", "another node"])
+def bystander(request, at):
+    """Later clients link to the node of its first link."""
+    client = at.connect("PING")
+    if request.param == "another node":
+        at.move()
+        ask(client, "PING")
+    return client

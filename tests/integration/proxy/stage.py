@@ -42,3 +42,10 @@ class Setup:
 def ask(connection, line):
     connection.send(line)
     return [connection.read() for _ in line.split(" | ")]
+
+
+def send_and_close(at, data, leave=socket.socket.close):
+    """The connection is accepted before."""
+    ask(Connection(stream := at.socket()), "PING")
+    stream.sendall(data)
+    leave(stream)

@@ -11,7 +11,7 @@ import pytest
 from respraft.proxy.connection import UNREAD_BYTES_MAX, UNSENT_BYTES_MAX
 from respraft.proxy.order import GIVEN_UP_S
 from tests.integration.eventually import eventually
-from tests.integration.proxy.stage import ask
+from tests.integration.proxy.stage import ask, send_and_close
 from tests.integration.proxy.switchboard import BEFORE
 from tests.integration.wire import Connection
 
@@ -93,17 +93,6 @@ def test_a_silent_link_is_replaced_and_its_write_runs_once(at):
     eventually(lambda: "is silent, although that node answers" in at.proxy.log())
 
 
-@pytest.mark.parametrize("has_node", [True, False])
-def test_the_commands_of_clients_that_close_at_once_all_run(at, has_node):
-    if not has_node:
-        at.board.hold()
-    for _ in range(20):
-        with at.socket() as stream:
-            stream.sendall(b"INCR n\r\nSELECT 0\r\n" * 5)
-    at.board.release()
-    eventually(lambda: at.direct.get("n") == b"100")
-
-
 def test_ping_and_script_kill_pass_the_detention_behind_an_abandoned_script(at):
     client = at.connect()
     client.send("""EVAL 'redis.call("incr", "n") while true do end' 0""")
@@ -133,34 +122,8 @@ def test_clients_that_quit_need_no_fence(at):
     assert at.total("proxy_records") - before < 3 * 5  # Each node counts each record.
 
 
-@pytest.fixture(params=["the same node", "another node"])
-def bystander(request, at):
-    """Later clients link to the node of its first link."""
-    client = at.connect("PING")
-    if request.param == "another node":
-        at.move()
-        ask(client, "PING")
-    return client
-
-
-def send_and_close(at, data, leave=socket.socket.close):
-    """The connection is accepted before."""
-    ask(Connection(stream := at.socket()), "PING")
-    stream.sendall(data)
-    leave(stream)
-
-
 def wait_until_alone(at):
     eventually(lambda: at.proxy.metrics()["clients"] == 1)
-
-
-def test_closers_all_run_in_order_with_each_other_and_with_a_later_client(at, bystander):
-    for number in range(300):
-        if number % 50 == 49:
-            assert ask(bystander, f"RPUSH all {number}") == [number + 1]
-        else:
-            send_and_close(at, b"SELECT 0\r\nRPUSH all %d\r\nGET k\r\nQUIT\r\n" % number)
-    assert at.direct.lrange("all", 0, -1) == [b"%d" % number for number in range(300)]
 
 
 @pytest.mark.parametrize("leave", [socket.socket.close, reset])
@@ -243,13 +206,3 @@ def test_a_half_closed_client_that_others_have_passed_survives_its_link(at):
     stream.shutdown(socket.SHUT_WR)
     assert ask(bystander, "INCR other") == [1]
     assert client.read() == 1
-
-
-def test_a_long_queue_of_closers_with_several_steps_runs_whole_before_a_later_write(at, bystander):
-    clients = [at.socket() for _ in range(200)]
-    for stream in clients:
-        ask(Connection(stream), "PING")
-    for stream in clients:
-        stream.sendall(b"INCR n\r\nSELECT 0\r\n" * 3)
-        stream.close()
-    assert ask(bystander, "INCR n") == [601]
