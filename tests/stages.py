@@ -123,7 +123,6 @@ SAMPLED: Final = {
     "tests/integration/test_library_examples.py::"
     "test_three_programs_share_their_state_and_end_with_their_input": 4,
     "tests/integration/test_manual_procedures.py::test_a_disk_is_replaced_however_the_cluster_was_formed": 3,
-    "tests/integration/test_uncommitted_changes.py::test_nodes_of_two_releases_join_move_and_leave": 2,
     "tests/integration/test_wire.py::test_random_pipelines_get_the_replies_of_redis": 4,
     "tests/project/test_alert_targets.py::test_each_situation_has_its_alerts": 4,
     "tests/simulation/restores/test_archiver.py::"
