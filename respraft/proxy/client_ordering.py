@@ -116,6 +116,11 @@ class ClientOrdering:
             self.departure = self._order.depart(self)
             self._queued_s = self._turn_s = self.departure.left_s
 
+    @property
+    def heads_line(self) -> bool:
+        """Whether it departs, and waits for no earlier departure."""
+        return self.departure is not None and self._order.is_settled(self.departure.number - 1)
+
     def left(self, now_s: float, *, is_gone: bool) -> None:
         """Note that the client has closed its side. `is_gone`: its socket takes no replies either."""
         departs = not self.has_left or (is_gone and self._reads)

@@ -129,17 +129,34 @@ def test_a_slow_command_keeps_its_link_at_any_distance(round_trip_s):
     assert cluster.kinds()[wire.PING] < 40
 
 
-@pytest.mark.parametrize(("leader", "resumes"), [(1, 5), (0, 17)], ids=["overload", "outage"])
-def test_resumes_that_time_out_back_off_only_in_a_healthy_cluster(leader, resumes):
+@pytest.mark.parametrize(
+    ("fields", "resumes"),
+    [({}, 5), ({"is_ready": False}, 5), ({"leader": 0}, 17)],
+    ids=["overload", "overload that leaves no node ready", "outage"],
+)
+def test_resumes_that_time_out_back_off_only_in_a_cluster_with_a_leader(fields, resumes):
     cluster = Cluster()
     cluster.client(b"INCR n\r\n")
     for each in cluster.fields.values():
-        each["leader"] = leader
+        each |= fields
+    cluster.used_after(0.2)
     cluster.sent.clear()
     cluster.refuses_after_s = 1
     cluster.ends[-1].refuse()
     cluster.used_after(17)
     assert cluster.kinds()[wire.HELLO] == resumes
+
+
+def test_of_the_departures_in_an_overloaded_cluster_only_the_first_resumes_without_a_pause():
+    cluster = Cluster()
+    clients = [cluster.client(b"INCR n\r\n") for _ in range(10)]
+    cluster.refuses_after_s = 1
+    for client, link in zip(clients, cluster.ends[-10:], strict=True):
+        client.peer_closed(is_gone=False)
+        client.eof_received()
+        link.refuse()
+    cluster.used_after(17)
+    assert [each._epoch - 1 for each in clients] == [17, *[5] * 9]
 
 
 def test_new_links_avoid_a_node_that_takes_none():
