@@ -186,8 +186,9 @@ class Progress:
     def refused(self, reject_index: Index, retry_index: Index) -> None:
         """Note that the peer lacks the entry at `reject_index`. `retry_index` is the best place to try next.
 
-        A late refusal of an older append changes nothing.
+        After a late refusal of an older append, only the commit that it has reported is told again.
         """
+        self.sent_commit = 0
         if self.snapshot:
             return
         if reject_index <= self.match_index or (self.probing and reject_index != self.next_index - 1):

@@ -108,6 +108,18 @@ def test_a_commit_is_reported_at_once_even_without_new_entries() -> None:
     assert appends(cluster, 2) == [], "once"
 
 
+def test_a_commit_is_reported_again_if_its_report_has_overtaken_the_entry() -> None:
+    cluster, leader = leading()
+    leader.propose(b"a")
+    leader.persist()
+    leader.receive(AppendResponse(3, 2, 3, 0, 0, 0))
+    leader.receive(AppendResponse(2, 2, 3, 0, 0, 0))
+    assert appends(cluster, 2)[-1].commit_index == 3
+    leader.receive(AppendResponse(2, 2, 0, 3, 2, 2))
+    (notice,) = appends(cluster, 2)
+    assert (notice.base_index, notice.commit_index, notice.entries) == (3, 3, [])
+
+
 def test_with_expect_commit_only_peers_with_waiting_clients_are_told_at_once() -> None:
     cluster, leader = leading()
     leader.node.reports_commits_at_once = False
