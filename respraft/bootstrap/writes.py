@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from respraft.bootstrap.own import founded_alone
 from respraft.node.node import ConsensusNode
+from respraft.raft.log_reader import walk
 from respraft.raft.message import Entry, Index, SnapshotPoint
 from respraft.replica.payload import has_commands, kind_of, parse_commands
 from respraft.storage.files import File
@@ -42,13 +43,7 @@ def has_writes(node: ConsensusNode[Any], after: Index = 0) -> bool:
     base = log.base()
     if after < base.index and not _is_unwritten(node, base):
         return True
-    index = max(after, base.index) + 1
-    while index <= log.last_index():
-        entries = log.entries(index, log.last_index() + 1, READ_BYTES)
-        if _any_write(entries):
-            return True
-        index = entries[-1].index + 1
-    return False
+    return _any_write(walk(log, after=after))
 
 
 def note_compaction(node: ConsensusNode[Any], base: SnapshotPoint, index: Index) -> None:

@@ -15,13 +15,12 @@ from respraft.engine.catalog.definition import Kind
 from respraft.engine.multi import NAME as TRANSACTION
 from respraft.library.dispatch import NO_NAME
 from respraft.library.snapshot_store import NUMBER
+from respraft.raft.log_reader import walk
 from respraft.raft.message import KIND_NORMAL
 from respraft.replica.applier import META_APPLIED, decode_applied
 from respraft.replica.payload import UnknownPayload, has_commands, parse_commands, parse_spans
 from respraft.replica.state_machine import META_PREFIX
 from respraft.storage.interface import LogStore, WrongDirectory
-
-_READ_BYTES: Final = 4 << 20
 
 _PROXIED: Final = b"OF A PROXY"
 _WRAPPERS: Final = (TRANSACTION, AS, _PROXIED)
@@ -91,18 +90,13 @@ def _is_write(name: bytes) -> bool:
 
 def _names_in(log: LogStore, after: int = 0) -> Iterator[bytes]:
     """Yield the name of each command in the log once."""
-    position, seen = max(log.first_index(), after + 1), set[bytes]()
-    while position <= log.last_index():
-        entries = log.entries(position, log.last_index() + 1, _READ_BYTES)
-        for entry in entries:
-            if entry.kind == KIND_NORMAL and entry.payload and has_commands(entry.payload[0]):
-                try:
-                    commands = (
-                        [[_PROXIED]] if parse_spans(entry.payload) else parse_commands(entry.payload)[0]
-                    )
-                    names = {args[0].upper() for args in commands} - seen
-                except UnknownPayload, IndexError:  # The node reports that when it applies the entry.
-                    continue
-                seen |= names
-                yield from names
-        position = entries[-1].index + 1
+    seen = set[bytes]()
+    for entry in walk(log, after=after):
+        if entry.kind == KIND_NORMAL and entry.payload and has_commands(entry.payload[0]):
+            try:
+                commands = [[_PROXIED]] if parse_spans(entry.payload) else parse_commands(entry.payload)[0]
+                names = {args[0].upper() for args in commands} - seen
+            except UnknownPayload, IndexError:  # The node reports that when it applies the entry.
+                continue
+            seen |= names
+            yield from names

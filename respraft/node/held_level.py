@@ -1,11 +1,10 @@
 """Keeps the way back of a cluster that is held below `LIVE_LEVEL_MIN`: this release does not start there."""
 
 from contextlib import closing
-from typing import Final
 
 from respraft.compat import LIVE_LEVEL_MIN, OLDEST_LIVE_RELEASE
 from respraft.config import Config
-from respraft.raft.message import Entry
+from respraft.raft.log_reader import walk
 from respraft.replica.applier import META_LEVEL
 from respraft.replica.payload import raised_level
 from respraft.replica.state_machine import META_PREFIX
@@ -14,8 +13,6 @@ from respraft.storage.interface import LogStore, StartRefused
 from respraft.storage.log_check import check_log, is_new
 from respraft.storage.rejoin import REJOIN_NOTE
 from respraft.storage.state_files import read_stopped
-
-_READ_BYTES: Final = 4 << 20
 
 
 def check_hold(config: Config, log_store: LogStore | None = None) -> None:
@@ -54,20 +51,13 @@ def _stored_level(directory: DataDirectory, log: LogStore | None) -> int:
     0: the node has no data.
     """
     levels: set[int] = set()
-
-    def see(entry: Entry) -> None:
-        levels.add(raised_level(entry))
-
     if log is not None:
-        state_number, index, last_index = log.state_number(), log.first_index(), log.last_index()
-        while index <= last_index:
-            for entry in log.entries(index, last_index + 1, _READ_BYTES):
-                see(entry)
-                index += 1
+        state_number, last_index = log.state_number(), log.last_index()
+        levels.update(map(raised_level, walk(log)))
     elif is_new(directory):
         return 0
     else:
-        head = check_log(directory, see=see)[0].head
+        head = check_log(directory, see=lambda entry: levels.add(raised_level(entry)))[0].head
         state_number, last_index = head.state_number, head.last_index
     in_state = read_stopped(directory.path, state_number, META_PREFIX + META_LEVEL)
     return max([int(in_state or 1), *levels]) if last_index else 0

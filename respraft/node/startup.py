@@ -12,6 +12,7 @@ from respraft.presence import exists
 from respraft.raft.clock import LogClock
 from respraft.raft.configuration import Configuration
 from respraft.raft.log import RaftLog
+from respraft.raft.log_reader import walk
 from respraft.raft.message import KIND_CONFIGURATION
 from respraft.raft.node import RaftNode
 from respraft.replica.applier import (
@@ -39,7 +40,6 @@ they change so that the previous release cannot read them."""
 KEY_OF_FORMAT: Final = META_PREFIX + b"format"
 """The first release (commit e3e9476) does not write it."""
 
-_READ_BYTES: Final = 4 << 20
 """How much of the log is read at a time."""
 
 _RECORDS: Final = (b"r", b"s")
@@ -121,12 +121,11 @@ def _converts_at_start(store: StateStore, log_store: LogStore, *, has_format: bo
         return False
     alone, untouched = len(Configuration.decode(configuration).ids()) == 1, not has_format
     # A release that was killed before its first flush has left its traces in the log only.
-    index = max(decode_applied(store.get(META_PREFIX + META_APPLIED))[0] + 1, log_store.first_index())
-    while (alone or untouched) and index <= log_store.last_index():
-        entries = log_store.entries(index, log_store.last_index() + 1, _READ_BYTES)
-        alone = alone and all(entry.kind != KIND_CONFIGURATION for entry in entries)
-        untouched = untouched and not any(map(has_start_counter, lives_in(entries).values()))
-        index = entries[-1].index + 1
+    for entry in walk(log_store, after=decode_applied(store.get(META_PREFIX + META_APPLIED))[0]):
+        alone = alone and entry.kind != KIND_CONFIGURATION
+        untouched = untouched and not any(map(has_start_counter, lives_in([entry]).values()))
+        if not (alone or untouched):
+            break
     return alone or untouched
 
 

@@ -31,6 +31,7 @@ from respraft.peer.interface import Introduction
 from respraft.peer_compat import PeerCompat
 from respraft.presence import exists
 from respraft.raft.configuration import Configuration
+from respraft.raft.log_reader import walk
 from respraft.raft.message import NOBODY, NodeId
 from respraft.replica.payload import level_payload
 from respraft.replica.replica import Replica
@@ -47,8 +48,6 @@ _LACKS_TLS: Final = "clients must use TLS, but this link has none. Compare peer.
 
 _GUARDING_LEVEL: Final = 9
 """The level of `PeerCompat.guards_peers`."""
-
-_READ_BYTES: Final = 4 << 20
 
 
 class Known(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -255,10 +254,5 @@ def _is_of_earlier_release(replica: Replica, log: LogStore) -> bool:
     """Tell whether a node has a log, and neither that nor its state has reached the guarding level."""
     if replica.peer_compat.guards_peers or not log.last_index():
         return False
-    index, raising = max(replica.applied_index + 1, log.first_index()), level_payload(_GUARDING_LEVEL)
-    while index <= log.last_index():
-        entries = log.entries(index, log.last_index() + 1, _READ_BYTES)
-        if any(entry.payload == raising for entry in entries):
-            return False
-        index = entries[-1].index + 1
-    return True
+    raising = level_payload(_GUARDING_LEVEL)
+    return all(entry.payload != raising for entry in walk(log, after=replica.applied_index))

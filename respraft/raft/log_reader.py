@@ -1,8 +1,11 @@
 """The interface through which `log.py` reads the durable log. `storage/` implements it."""
 
-from typing import Protocol
+from collections.abc import Iterator
+from typing import Final, Protocol
 
 from respraft.raft.message import Entry, Index, SnapshotPoint, Term
+
+_WALK_BYTES: Final = 1 << 20
 
 
 class LogReader(Protocol):
@@ -33,3 +36,12 @@ class LogReader(Protocol):
         Stops before the payloads exceed `bytes_max`, but returns at least one entry.
         """
         ...
+
+
+def walk(log: LogReader, *, after: Index = 0, last: Index | None = None) -> Iterator[Entry]:
+    """Yield the entries that the log has after an index, up to `last` or to its end."""
+    index, end = max(after + 1, log.first_index()), (log.last_index() if last is None else last) + 1
+    while index < end:
+        entries = log.entries(index, end, _WALK_BYTES)
+        yield from entries
+        index += len(entries)

@@ -1,33 +1,20 @@
 """When an entry in the log of a stopped node was written, for an operator to read."""
 
 import time
-from collections.abc import Iterator
-from typing import Final
 
 from respraft.config import Config
 from respraft.keyspace.unix_time import META_WALL_OFFSET, UnixTime
-from respraft.raft.message import Entry
+from respraft.raft.log_reader import walk
 from respraft.replica.payload import newest_offset
 from respraft.replica.state_machine import META_PREFIX
 from respraft.storage.interface import LogStore
 from respraft.storage.state_files import read_stopped
 
-_READ_BYTES: Final = 4 << 20
-
-
-def entries_up_to(log: LogStore, last: int) -> Iterator[Entry]:
-    """Yield the entries from the first one of the log up to an index."""
-    position = log.first_index()
-    while position <= last:
-        entries = log.entries(position, last + 1, _READ_BYTES)
-        yield from entries
-        position = entries[-1].index + 1
-
 
 def wall_offset_ms(config: Config, log: LogStore, index: int) -> int:
     """Return Unix time less the log's time, as of an entry."""
     stored = UnixTime(read_stopped(config.node.data_dir, log.state_number(), META_PREFIX + META_WALL_OFFSET))
-    return newest_offset(entries_up_to(log, index), stored.offset_ms)
+    return newest_offset(walk(log, last=index), stored.offset_ms)
 
 
 def written_at(config: Config, log: LogStore, index: int, time_ms: int) -> str:

@@ -8,10 +8,10 @@ harm, because the group serves nothing until `shard repair` has compared all own
 
 from typing import NamedTuple
 
-from respraft.cli.node.entry_time import entries_up_to
 from respraft.config import Config
 from respraft.keyspace.slots import META_SLOTS
 from respraft.raft.configuration import Configuration
+from respraft.raft.log_reader import walk
 from respraft.raft.message import KIND_CONFIGURATION
 from respraft.replica.applier import META_APPLIED, META_CONFIGURATION, decode_applied
 from respraft.replica.state_machine import META_PREFIX
@@ -34,9 +34,7 @@ def logged_moves(config: Config, log: LogStore) -> LoggedMoves:
     )
     applied_index, origin = decode_applied(applied)[0], Configuration.decode(members).origin if members else 0
     is_sharded, last_index = slots is not None, 0
-    for entry in entries_up_to(log, log.last_index()):
-        if entry.index <= applied_index:
-            continue
+    for entry in walk(log, after=applied_index):
         if entry.kind == KIND_CONFIGURATION:
             before, origin = origin, Configuration.decode(entry.payload).origin
             last_index = last_index if origin == before else 0

@@ -23,7 +23,7 @@ from typing import Final
 
 from respraft.bootstrap.decision import Act, decide
 from respraft.bootstrap.facts import Disk, Heard, Program, Settings, is_at_home
-from respraft.cli.node.entry_time import entries_up_to, wall_offset_ms, written_at
+from respraft.cli.node.entry_time import wall_offset_ms, written_at
 from respraft.cli.node.logged_moves import logged_moves
 from respraft.compat import FEATURE_LEVEL
 from respraft.config import Config, ConfigError
@@ -31,6 +31,7 @@ from respraft.library.directory import is_of_library
 from respraft.node.rollback_note import ROLLBACK_NOTE
 from respraft.presence import exists
 from respraft.raft.configuration import ANCESTORS_MAX, Configuration, Member, Recovery
+from respraft.raft.log_reader import walk
 from respraft.raft.message import KIND_CONFIGURATION, KIND_NORMAL, Entry, HardState
 from respraft.replica.applier import META_CONFIGURATION
 from respraft.replica.payload import ABANDON_PAYLOAD, level_payload
@@ -222,7 +223,7 @@ def _is_library(config: Config, log: LogStore) -> bool:
 def _newest(config: Config, log: LogStore) -> Configuration:
     """Return the last configuration in the log, or that of the state."""
     newest: Configuration | None = None
-    for entry in entries_up_to(log, log.last_index()):
+    for entry in walk(log):
         if entry.kind == KIND_CONFIGURATION:
             newest = Configuration.decode(entry.payload)
     if newest is not None:

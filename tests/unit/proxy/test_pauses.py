@@ -138,7 +138,7 @@ def test_resumes_that_time_out_back_off_only_in_a_cluster_with_a_leader(fields, 
     cluster = Cluster()
     cluster.client(b"INCR n\r\n")
     for each in cluster.fields.values():
-        each |= fields
+        each.update(fields)
     cluster.used_after(0.2)
     cluster.sent.clear()
     cluster.refuses_after_s = 1
