@@ -11,7 +11,7 @@ from compression import zstd
 from contextlib import suppress
 from functools import cached_property, lru_cache
 from itertools import pairwise
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -30,8 +30,6 @@ RECENT_FOLDERS: Final = 3
 
 UNKNOWN_BYTES: Final = 4 << 20
 """What a segment counts if its listing has no size: half of a full one."""
-
-_T = TypeVar("_T")
 
 
 class Unreadable(BadBackup):
@@ -109,7 +107,7 @@ class LogReader:
             for at, (archive, starts) in enumerate(listed)
         ]
 
-    def _listed(self, folder: BackupPath, listing: Callable[[], _T]) -> _T | None:
+    def _listed[T](self, folder: BackupPath, listing: Callable[[], T]) -> T | None:
         if folder in self.unlisted:
             return None
         try:

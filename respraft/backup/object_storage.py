@@ -18,7 +18,7 @@ from datetime import timedelta
 from functools import cache, partial
 from itertools import islice
 from pathlib import Path
-from typing import Any, BinaryIO, Final, TypeVar
+from typing import Any, BinaryIO, Final
 
 from obstore.exceptions import BaseError
 from obstore.store import S3Store
@@ -70,8 +70,6 @@ _PREFERRED: Final = ("AWS_ENDPOINT_URL", "AWS_SESSION_TOKEN")
 """These win over AWS_ENDPOINT and AWS_TOKEN. obstore would take the one that is later in the environment."""
 
 _CHECKSUM: Final = {"checksum_algorithm": "SHA256"}
-
-_T = TypeVar("_T")
 
 
 def _new_store(
@@ -234,12 +232,12 @@ class BucketPath:
     def remove_unfinished(self, pattern: str) -> None:
         """Do nothing: the parts of a killed upload are no objects. A lifecycle rule removes them."""
 
-    def ask(self, request: Callable[[], _T]) -> _T:
+    def ask[T](self, request: Callable[[], T]) -> T:
         """Run a request, with retries."""
         retries = self.client.retries
         return retries.run(lambda: retries.interruptibly(self, lambda: self.ask_once(request)))
 
-    def ask_once(self, request: Callable[[], _T]) -> _T:
+    def ask_once[T](self, request: Callable[[], T]) -> T:
         """Turn the errors of a request into OSError."""
         try:
             return request()

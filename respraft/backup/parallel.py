@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future
 from functools import partial
 from queue import SimpleQueue
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final, TypeAlias
 
 AHEAD_BYTES: Final = 32 << 20
 """Of all results that wait for their use. A larger one is fetched alone."""
@@ -21,8 +21,6 @@ OWN_BYTES: Final = 8 << 20
 FIRST_REQUESTS: Final = 8
 """One more runs ahead for each result that is used, so a short read wastes little."""
 
-_Item = TypeVar("_Item")
-_Result = TypeVar("_Result")
 _Jobs: TypeAlias = SimpleQueue[tuple[Future[Any], Callable[[], Any]] | None]
 
 
@@ -35,17 +33,17 @@ class Requests:
         self._jobs: _Jobs = SimpleQueue()
         weakref.finalize(self, self._jobs.put, None)
 
-    def ahead(
+    def ahead[Item, Result](
         self,
-        request: Callable[[_Item], _Result],
-        items: Iterable[_Item],
-        size_of: Callable[[_Item], int] = lambda _item: 0,
-    ) -> Iterator[tuple[_Item, Callable[[], _Result]]]:
+        request: Callable[[Item], Result],
+        items: Iterable[Item],
+        size_of: Callable[[Item], int] = lambda _item: 0,
+    ) -> Iterator[tuple[Item, Callable[[], Result]]]:
         """Yield each item in order, with a function that returns the result of its request, or raises."""
         if self._at_once == 1:
             yield from ((item, partial(request, item)) for item in items)
             return
-        waiting: deque[tuple[_Item, Future[_Result]]] = deque()
+        waiting: deque[tuple[Item, Future[Result]]] = deque()
         most, own_bytes = FIRST_REQUESTS, 0
 
         def has_room(size: int) -> bool:
@@ -58,7 +56,7 @@ class Requests:
             own_bytes += size
             self._bytes += size
 
-        def oldest() -> tuple[_Item, Callable[[], _Result]]:
+        def oldest() -> tuple[Item, Callable[[], Result]]:
             item, future = waiting.popleft()
             count(-size_of(item))
             return item, future.result
@@ -77,11 +75,11 @@ class Requests:
                 future.cancel()
                 count(-size_of(item))
 
-    def _submit(self, call: Callable[[], _Result], threads: int) -> Future[_Result]:
+    def _submit[Result](self, call: Callable[[], Result], threads: int) -> Future[Result]:
         if self._threads < min(threads, self._at_once):
             self._threads += 1
             threading.Thread(target=_work, args=[self._jobs], name="respraft-reader", daemon=True).start()
-        future = Future[_Result]()
+        future = Future[Result]()
         self._jobs.put((future, call))
         return future
 

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import Future, wait
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
-from typing import Final, TypeVar
+from typing import Final
 
 NODE_S: Final = 5
 TOOL_S: Final = 300
@@ -31,8 +31,6 @@ NOTICE_S: Final = 15
 
 UPLOADS_MAX: Final = 5
 """How often a tool begins one upload."""
-
-T = TypeVar("T")
 
 
 class TransientError(OSError):
@@ -68,7 +66,7 @@ class Retries:
         self._has_succeeded = False
         self._has_given_up = False  # Then a tool does not wait again for each further file.
 
-    def run(self, request: Callable[[], T]) -> T:
+    def run[T](self, request: Callable[[], T]) -> T:
         """Repeat a request while it raises TransientError."""
         began, pause_s = time.monotonic(), 0.0
         while True:
@@ -88,13 +86,13 @@ class Retries:
                 self._has_succeeded, self._has_given_up = True, False
                 return result
 
-    def interruptibly(self, place: object, work: Callable[[], T]) -> T:
+    def interruptibly[T](self, place: object, work: Callable[[], T]) -> T:
         """Keep a tool's main thread out of obstore, where Ctrl-C would wait for the end of a request."""
         if self._warn is None or threading.current_thread() is not threading.main_thread():
             return work()
         return self.result_of(place, on_thread(work))
 
-    def result_of(self, place: object, future: Future[T]) -> T:
+    def result_of[T](self, place: object, future: Future[T]) -> T:
         while not wait([future], SLOW_S).done:
             self.note_delay(place)
         return future.result()

@@ -5,7 +5,7 @@ import time
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from respraft.config.outside import OutsidePath
 from respraft.config.values import ConfigError
@@ -13,7 +13,6 @@ from respraft.config.values import ConfigError
 RETRY_S: Final = 2.0
 """Files that could not be used are read again so often, because not every repair changes them."""
 
-_Content = TypeVar("_Content")
 
 _log: Final = logging.getLogger("respraft.node")
 
@@ -29,7 +28,7 @@ class FileWatch:
         self._failure = ""
         self._retry_s = 0.0
 
-    def read(self, load: Callable[[], _Content], *, forced: bool = False) -> _Content | None:
+    def read[Content](self, load: Callable[[], Content], *, forced: bool = False) -> Content | None:
         """Return what `load` returns, if the files may have changed. Log its ConfigError, and return None."""
         seen = self._look()
         is_new = forced or seen != self._seen

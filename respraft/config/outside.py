@@ -12,12 +12,11 @@ import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import Future, wait
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 DEADLINE_S: Final = 3.0
 """A call that makes no progress for so long is logged. Unless its path has more time, it fails then."""
 
-_Result = TypeVar("_Result")
 
 _log: Final = logging.getLogger("respraft.node")
 
@@ -42,7 +41,7 @@ class OutsidePath:
         self._progress_s = 0.0
         self._is_reported = False
 
-    async def call(self, work: Callable[[], _Result]) -> _Result:
+    async def call[Result](self, work: Callable[[], Result]) -> Result:
         """Return what `work` returns or raises, after all earlier calls. Raises Hangs, or another OSError."""
         async with self._queue:
             await self._wait()
@@ -67,8 +66,8 @@ class OutsidePath:
         if wait([self._last], seconds).not_done:
             self._report()
 
-    def _start(self, work: Callable[[], _Result]) -> Future[_Result]:
-        running: Future[_Result] = Future()
+    def _start[Result](self, work: Callable[[], Result]) -> Future[Result]:
+        running: Future[Result] = Future()
 
         def run() -> None:
             try:

@@ -10,7 +10,7 @@ The state records what is left. The leader then proposes UPKEEP, a long write th
 """
 
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
 from respraft.compat import NEW_CLUSTER
 from respraft.costs import EXPIRED_BYTES_PER_STEP
@@ -23,8 +23,6 @@ EXPIRY_PAUSE_MS: Final = 600_000
 
 FIRST_TRY_STEPS: Final = 120_000
 """As many as the first try of a write has."""
-
-R = TypeVar("R")
 
 
 class Upkeep:
@@ -85,7 +83,7 @@ class FirstTry:
         self._budget: Final = budget
         self._left = FIRST_TRY_STEPS + more_steps
 
-    def run(self, work: Callable[[], R]) -> R | None:
+    def run[R](self, work: Callable[[], R]) -> R | None:
         """Return the result of some work, or None at the limit. Nothing is undone."""
         if self._left <= 0:
             return None

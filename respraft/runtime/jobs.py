@@ -14,7 +14,7 @@ import math
 from collections.abc import Awaitable, Callable, Coroutine
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final, TypeAlias
 
 from respraft.storage.interface import StorageFailed
 
@@ -30,7 +30,6 @@ REPORTED_S: Final = 600.0
 
 Work: TypeAlias = Callable[[], Awaitable[object]]
 
-T = TypeVar("T")
 
 _log: Final = logging.getLogger("respraft.server")
 
@@ -59,7 +58,7 @@ class Runner:
         """Return the names of the jobs that have raised an exception within `REPORTED_S`."""
         return [name for name, at_s in self._failed_s.items() if self._loop.time() - at_s < REPORTED_S]
 
-    def attempt(self, job: Job, work: Callable[[], T]) -> T | None:
+    def attempt[T](self, job: Job, work: Callable[[], T]) -> T | None:
         """Return the result of `work`. None: it has raised an exception, or the job pauses after one."""
         if self._loop.time() >= job.resumes_s:
             try:

@@ -9,7 +9,7 @@ as its limit can be foreseen. That depends only on charges, so all nodes agree, 
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from itertools import chain
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from respraft.costs import (
     COMPARISONS_PER_ELEMENT,
@@ -32,8 +32,6 @@ PARTS: Final = 64
 
 LISTED_SHARE: Final = 4
 """Only the end of some rows tells their number. After this share of the limit, a query estimates it."""
-
-_Item = TypeVar("_Item")
 
 
 class Budget(Protocol):
@@ -82,12 +80,12 @@ class Work:
         """Tell whether a first try should estimate the rest, after so many rows of a range."""
         return self._foresees and not self.has_vectors and rows * LISTED_SHARE > self._budget.work_max
 
-    def paced(self, items: Sequence[_Item]) -> Iterable[_Item]:
+    def paced[Item](self, items: Sequence[Item]) -> Iterable[Item]:
         """Return items that each cost about the same. A loop over them expects the work of the rest."""
         is_judged = self._foresees and len(items) > SAMPLED_PARTS
         return chain.from_iterable(self._parts(items)) if is_judged else items
 
-    def _parts(self, items: Sequence[_Item]) -> Iterator[Sequence[_Item]]:
+    def _parts[Item](self, items: Sequence[Item]) -> Iterator[Sequence[Item]]:
         size, marks = 1 + len(items) // PARTS, []
         for done, start in enumerate(range(0, len(items), size)):
             marks.append(self.used)

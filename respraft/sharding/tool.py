@@ -6,7 +6,7 @@
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from functools import partial
-from typing import Final, NamedTuple, Protocol, TypeVar
+from typing import Final, NamedTuple, Protocol
 
 from respraft.exit_codes import EXIT_WRONG, Failed
 from respraft.keyspace.shard_map import FIRST_GROUP, Card, ShardMap
@@ -27,8 +27,6 @@ POLL_S: Final = 0.1
 
 UNCHANGED: Final = "Nothing was changed"
 REPEAT: Final = "Other groups may be changed already: repeat this command"
-
-T = TypeVar("T")
 
 
 class Unanswered(Failed):
@@ -71,11 +69,11 @@ class Tool(Protocol):
         """Send RAFT.SHARD once. Raises Failed or Unanswered, with `outcome` at the end of its text."""
         ...
 
-    async def ask_any(self, seed: Group, card: Card, ask: Callable[[Server], Awaitable[T]]) -> T:
+    async def ask_any[T](self, seed: Group, card: Card, ask: Callable[[Server], Awaitable[T]]) -> T:
         """Try the nodes that may be in the group of a card, until `ask` raises no ServerFailed."""
         ...
 
-    async def gather(self, calls: Sequence[Callable[[], Awaitable[T]]]) -> list[T]:
+    async def gather[T](self, calls: Sequence[Callable[[], Awaitable[T]]]) -> list[T]:
         """Return the results of calls that may run at the same time, or raise the first error."""
         ...
 

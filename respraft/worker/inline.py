@@ -6,17 +6,17 @@ from collections.abc import Callable, Mapping, Sequence
 from respraft.storage.state_batches import Step
 from respraft.storage.state_interface import END, StateStore
 from respraft.storage.state_memory import MemoryStateStore
-from respraft.worker.interface import Result, Task, TaskState, Workers
+from respraft.worker.interface import Task, TaskState, Workers
 
 
 class InlineWorkers(Workers):
     """A job runs on a copy in memory."""
 
-    def start_write(self, store: StateStore, job: Callable[[StateStore], Result]) -> Task[Result]:
+    def start_write[Result](self, store: StateStore, job: Callable[[StateStore], Result]) -> Task[Result]:
         copy = _Copy(store)
         return _Done(job(copy), store, copy)
 
-    def start_read(
+    def start_read[Result](
         self, store: StateStore, job: Callable[[StateStore], Result], buffered: Callable[[], Step]
     ) -> Task[Result]:
         copy = _Copy(store)
@@ -27,7 +27,7 @@ class InlineWorkers(Workers):
 class InPlaceWorkers(InlineWorkers):
     """A write runs on the store itself. So its verdict must be known to be KEEP."""
 
-    def start_write(self, store: StateStore, job: Callable[[StateStore], Result]) -> Task[Result]:
+    def start_write[Result](self, store: StateStore, job: Callable[[StateStore], Result]) -> Task[Result]:
         return _Done(job(store), store, None)
 
 

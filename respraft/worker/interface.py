@@ -2,13 +2,10 @@
 
 import enum
 from collections.abc import Callable
-from typing import NoReturn, Protocol, TypeVar
+from typing import NoReturn, Protocol
 
 from respraft.storage.state_batches import Step
 from respraft.storage.state_interface import StateStore
-
-Result = TypeVar("Result")
-Result_co = TypeVar("Result_co", covariant=True)
 
 
 class TaskState(enum.Enum):
@@ -21,7 +18,7 @@ class TaskState(enum.Enum):
     """The worker was killed or could not start, or the job has raised an exception."""
 
 
-class Task(Protocol[Result_co]):
+class Task[Result](Protocol):
     """One job in one worker. No method waits for the worker."""
 
     @property
@@ -37,7 +34,7 @@ class Task(Protocol[Result_co]):
         """
         ...
 
-    def result(self) -> Result_co:
+    def result(self) -> Result:
         """Return what the job has returned. The state is DONE."""
         ...
 
@@ -76,14 +73,14 @@ class Workers(Protocol):
     A job gets a copy of `store` with all changes that were begun before the call, and no later ones.
     """
 
-    def start_write(self, store: StateStore, job: Callable[[StateStore], Result]) -> Task[Result]:
+    def start_write[Result](self, store: StateStore, job: Callable[[StateStore], Result]) -> Task[Result]:
         """Start a job that ends with one `write_down`, which `Task.install` repeats. It waits for no read.
 
         One such task exists at a time. No row of `store` changes until it is installed or closed.
         """
         ...
 
-    def start_read(
+    def start_read[Result](
         self, store: StateStore, job: Callable[[StateStore], Result], buffered: Callable[[], Step]
     ) -> Task[Result]:
         """Start a job whose changes are dropped. It may wait for other tasks.

@@ -35,7 +35,7 @@ from respraft.storage.state_thread import ThreadedStateStore
 from respraft.watchdog.process import SAMPLE_S, Sample, busy_s, sample_of_process
 from respraft.worker.channel import Channel
 from respraft.worker.fork_server import EXPORT, READ, WRITE, Settings
-from respraft.worker.interface import Refused, Result, Task, TaskState, Workers
+from respraft.worker.interface import Refused, Task, TaskState, Workers
 from respraft.worker.job import Failed, Finished, Request, send_request
 from respraft.worker.launcher import Launcher, Worker
 
@@ -110,13 +110,13 @@ class ProcessWorkers(Workers):
         self._read_count = 0  # Among the tasks.
         self._unqueued_bytes = 0  # The size of this process when no read had to wait.
 
-    def start_write(self, store: StateStore, job: Callable[[StateStore], Result]) -> Task[Result]:
+    def start_write[Result](self, store: StateStore, job: Callable[[StateStore], Result]) -> Task[Result]:
         checkpoint = self._new_checkpoint(store)
         hurry_until(checkpoint.made)
         request = Request(job, checkpoint.path, self._block_cache_bytes, checkpoint.table_file)
         return self._start(self._writes, checkpoint, request, None)
 
-    def start_read(
+    def start_read[Result](
         self, store: StateStore, job: Callable[[StateStore], Result], buffered: Callable[[], Step]
     ) -> Task[Result]:
         waiting, resident = self._read_count - READS_MAX, resident_bytes()

@@ -5,7 +5,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterat
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, asynccontextmanager, contextmanager, suppress
 from threading import Event, Lock, Thread
-from typing import Final, TypeVar, cast
+from typing import Final, cast
 
 import msgspec
 
@@ -32,8 +32,6 @@ LEASE_MS: Final = 20_000
 RENEW_S: Final = 2.0
 
 _REFUSALS: Final = ("ERR", "NOPERM")
-
-T = TypeVar("T")
 
 
 def finish[T](procedure: Awaitable[T]) -> T:
@@ -83,7 +81,7 @@ class BlockingTool(Tool):
     async def send(self, server: Server, *args: object, outcome: str = UNCHANGED) -> None:
         send(server, *args, outcome=outcome)
 
-    async def ask_any(self, seed: Group, card: Card, ask: Callable[[Server], Awaitable[T]]) -> T:
+    async def ask_any[T](self, seed: Group, card: Card, ask: Callable[[Server], Awaitable[T]]) -> T:
         # A given node that was down may be in any group. One with another origin may be a restored group.
         nodes = self._nodes_of(seed, card)
         nodes += [
@@ -93,7 +91,7 @@ class BlockingTool(Tool):
         ]
         return first_answer(_distinct(nodes), lambda server: finish(ask(server)))
 
-    async def gather(self, calls: Sequence[Callable[[], Awaitable[T]]]) -> list[T]:
+    async def gather[T](self, calls: Sequence[Callable[[], Awaitable[T]]]) -> list[T]:
         with ThreadPoolExecutor(len(calls)) as threads:
             return list(threads.map(lambda call: finish(call()), calls))
 
