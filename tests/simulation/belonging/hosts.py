@@ -140,6 +140,7 @@ class Process:
                 incarnation=self.disk.incarnation, replaces=0, node_id=self.node_id
             ),
             base=self._base,
+            first_index=lambda: self._base().index + 1,
             last_index=lambda: self.applied_index,
             state_number=lambda: 1 + self.disk.is_restored,
             entries=self._entries,
