@@ -170,9 +170,9 @@ class Cluster:
         node.lives += 1
         words = "server", "--config", str(self._config_path(node))
         with node.output.open("ab") as output:
-            if node.code == REPOSITORY and not node.wrapper and node.group is None:
+            if not node.wrapper and node.group is None:
                 node.process = forked.start(
-                    words, node.environment, output, output, template=node_id + node.lives
+                    words, node.environment, output, output, template=node_id + node.lives, code=node.code
                 )
                 return
             node.process = subprocess.Popen(

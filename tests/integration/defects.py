@@ -1,11 +1,9 @@
 """Plants defects into real nodes. The name of a key chooses the defect."""
 
-import os
-
-from tests.integration.cluster import REPOSITORY
+from tests.integration import forked
 
 SOURCE = '''
-"""Python imports this at its start. It plants defects into APPEND, STRLEN and the upkeep of indexes."""
+"""A node runs this at its start. It plants defects into APPEND, STRLEN and the upkeep of indexes."""
 import ctypes, os, resource, time
 
 NODE_PID = os.getpid()
@@ -71,6 +69,5 @@ Index._build = build
 
 def plant(directory, monkeypatch, source=SOURCE):
     """Give the defects to all nodes that start from now on, unless their environment has IS_SOUND."""
-    (directory / "sitecustomize.py").write_text(source)
-    path = [str(directory), *filter(None, [os.environ.get("PYTHONPATH")]), str(REPOSITORY)]
-    monkeypatch.setenv("PYTHONPATH", os.pathsep.join(path))
+    (file := directory / "sitecustomize.py").write_text(source)
+    monkeypatch.setenv(forked.PLANTED, str(file))

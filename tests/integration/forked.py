@@ -5,8 +5,8 @@ The imports and the compilation of the Lua sandbox are most of a start, and the 
 template, so there are several templates. And it starts a watchdog only in the tests that `tests/stages.py`
 names, because the watchdog's new interpreter is a third of a node's start.
 
-A new interpreter starts outside of pytest, in tests that are marked `fresh`, and with environment variables
-that take effect before `main`.
+A new interpreter starts outside of pytest, in tests that are marked `fresh`, for releases before 0.8.0, and
+with environment variables that take effect before `main`.
 """
 
 import atexit
@@ -15,6 +15,7 @@ import importlib
 import json
 import locale
 import os
+import pkgutil
 import signal
 import socket
 import subprocess
@@ -33,7 +34,11 @@ TEMPLATES = 3
 INIT_WAIT = "RESPRAFT_CLUSTER_INIT_WAIT"
 """`tests/plugin.py` turns it off for tests with processes. With "", a node has the default."""
 
+PLANTED = "PLANTED_SOURCE"
+"""Names a file that a fork runs before `main`. A new interpreter gets it as its `sitecustomize`."""
+
 _IMPORTED = ("respraft.cli.main", "respraft.cli.node.server")
+_SINCE_0_8 = "respraft/services/supervision.py"
 _READ_BEFORE_MAIN = ("PYTHON", "LD_", "MALLOC_", "GLIBC_", "LANG", "LC_", "LOCPATH", "TZ")
 _ENVIRONMENT = dict(os.environ)
 _MESSAGE_BYTES_MAX = 1 << 20
@@ -46,20 +51,19 @@ has_watchdog = True
 """`tests/plugin.py` sets both for each test."""
 
 
-def start(words, environment, stdout, stderr, *, template=0, code=REPOSITORY):
+def start(words, environment, stdout, stderr, *, template=0, code=REPOSITORY, cwd=None):
     """Start respraft in a session of its own, with these variables in addition. Return its process."""
-    words, environment = [*map(str, words)], environment_for(code, environment)
-    changed = environment.items() ^ _ENVIRONMENT.items()
-    if (
-        is_allowed
-        and code == REPOSITORY
-        and not any(name.startswith(_READ_BEFORE_MAIN) for name, _ in changed)
-    ):
-        return Fork(_template(template % TEMPLATES), words, environment, (stdout, stderr))
+    words, cwd = [*map(str, words)], cwd or code
+    variables = os.environ | environment
+    is_fresh = any(name.startswith(_READ_BEFORE_MAIN) for name, _ in variables.items() ^ _ENVIRONMENT.items())
+    if is_allowed and not is_fresh and (code / _SINCE_0_8).exists():
+        sources = (code / "respraft").resolve().parent
+        origin = _template(sources, template % TEMPLATES if code == REPOSITORY else 0)
+        return Fork(origin, words, _with_defaults(code, environment), cwd, (stdout, stderr))
     return subprocess.Popen(
         [*PROGRAM, *words],
-        cwd=code,
-        env=environment,
+        cwd=cwd,
+        env=environment_for(code, environment),
         stdin=subprocess.DEVNULL,
         stdout=stdout,
         stderr=stderr,
@@ -68,7 +72,15 @@ def start(words, environment, stdout, stderr, *, template=0, code=REPOSITORY):
 
 
 def environment_for(code, variables):
-    """Return the whole environment of a process. An earlier release would warn of `INIT_WAIT`."""
+    """Return the whole environment of a new interpreter."""
+    whole = _with_defaults(code, variables)
+    planted = PLANTED in whole and Path(whole[PLANTED]).parent
+    path = planted, code != REPOSITORY and code, whole.get("PYTHONPATH"), REPOSITORY
+    return whole | {"PYTHONPATH": os.pathsep.join(str(each) for each in path if each)}
+
+
+def _with_defaults(code, variables):
+    """An earlier release would warn of `INIT_WAIT`."""
     return {
         **os.environ,
         INIT_WAIT: "false" if code == REPOSITORY else "",
@@ -85,9 +97,9 @@ def state_of(task):
 class Fork:
     """Has the methods of `subprocess.Popen` that need no pipes."""
 
-    def __init__(self, template, words, environment, outputs):
+    def __init__(self, template, words, environment, cwd, outputs):
         self.args = [*PROGRAM, *words]
-        request = {"words": words, "environment": environment, "has_watchdog": has_watchdog}
+        request = {"words": words, "environment": environment, "cwd": str(cwd), "has_watchdog": has_watchdog}
         self.pid = template.ask(request, outputs)
         self.returncode = None
         self._template = template
@@ -122,13 +134,12 @@ class Fork:
 class _Template:
     """A template, as the tests see it. It ends when its socket closes."""
 
-    def __init__(self):
+    def __init__(self, sources):
         self._lock = threading.Lock()
         self._socket, other = socket.socketpair(type=socket.SOCK_SEQPACKET)
         with other:
             self._process = subprocess.Popen(
-                [sys.executable, "-m", __name__, str(other.fileno())],
-                cwd=REPOSITORY,
+                [sys.executable, "-P", __file__, str(other.fileno()), str(sources)],
                 env=_ENVIRONMENT,
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,
@@ -153,10 +164,10 @@ class _Template:
         self._process.wait()
 
 
-def _template(number):
-    if number not in _templates or _templates[number].has_ended():
-        _templates[number] = _Template()
-    return _templates[number]
+def _template(sources, number):
+    if (sources, number) not in _templates or _templates[sources, number].has_ended():
+        _templates[sources, number] = _Template(sources)
+    return _templates[sources, number]
 
 
 def _fork_on_request(channel):
@@ -178,10 +189,13 @@ def _fork_on_request(channel):
 
 def _fill_caches():
     """Do once what each node and its fork server would do for the same result."""
+    from respraft import cli
     from respraft.cli.node import server
     from respraft.engine.catalog.documentation import published
     from respraft.lua import libraries, sources, state
 
+    for module in pkgutil.walk_packages(cli.__path__, f"{cli.__name__}."):
+        importlib.import_module(module.name)
     published()
     server.check_packages()  # It imports the stemmers.
     server.fingerprint = cache(server.fingerprint)
@@ -217,10 +231,14 @@ def _leave_out_watchdog():
 
 def _main():
     gc.disable()
+    sources = Path(sys.argv[2])
+    if sources != REPOSITORY or "PYTHONSAFEPATH" not in os.environ:  # With it, compiled modules come first.
+        sys.path.insert(0, str(sources))
     program, _ = map(importlib.import_module, _IMPORTED)
     program.make_parser = cache(program.make_parser)  # It takes a third of the remaining start.
     program.make_parser()
-    _fill_caches()
+    if sources == REPOSITORY:
+        _fill_caches()
     gc.freeze()  # Otherwise each fork would copy these pages in its first collection.
     gc.enable()
     with socket.socket(fileno=int(sys.argv[1])) as channel:
@@ -229,11 +247,14 @@ def _main():
     for number, output in enumerate(outputs, start=1):
         os.dup2(output, number)
         os.close(output)
+    os.chdir(request["cwd"])
     os.environ.clear()
     os.environ.update(request["environment"])
     sys.argv, sys.orig_argv = ["respraft", *request["words"]], [*PROGRAM, *request["words"]]
     if not request["has_watchdog"]:
         _leave_out_watchdog()
+    if PLANTED in os.environ:
+        exec(compile(Path(os.environ[PLANTED]).read_text(), os.environ[PLANTED], "exec"), {})
     return program.main()
 
 

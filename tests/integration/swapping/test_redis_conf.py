@@ -1,15 +1,13 @@
 """Nodes that start with a redis.conf."""
 
-import os
 import re
 import socket
-import subprocess
-import sys
 
 import pytest
 import redis
 
 from respraft.cli import health
+from tests.integration import forked
 from tests.integration.cluster import PATIENT
 from tests.integration.commands import done, in_process, respraft
 from tests.integration.eventually import eventually
@@ -33,10 +31,8 @@ class Node:
         self.kill()
         self.file.write_text(f"bind 127.0.0.1\nport {self.port}\n{text}")
         with self.log.open("w") as log:
-            command = [sys.executable, "-m", "respraft", "server", "redis.conf", *flags]
-            self.process = subprocess.Popen(
-                command, cwd=self.file.parent, stderr=log, env=os.environ | PATIENCE
-            )
+            words = "server", "redis.conf", *flags
+            self.process = forked.start(words, PATIENCE, log, log, cwd=self.file.parent)
         return self
 
     def listens(self, host="127.0.0.1"):
@@ -81,6 +77,7 @@ def nodes(tmp_path):
         each.kill()
 
 
+@pytest.mark.fresh
 def test_a_single_node_follows_its_file_at_each_start(nodes, monkeypatch):
     node = nodes[0].start(USERS + "hash-max-ziplist-entries 7\n", "--bind", "127.0.0.1", "127.0.0.2", "-::1")
     with pytest.raises(redis.AuthenticationError):
