@@ -47,6 +47,8 @@ def _library() -> Mapping[str, str]:
         "FAKETIME_DONT_FAKE_MONOTONIC": "1",
         # Its repair of waits on the monotonic clock breaks them instead: threads then sleep for seconds.
         "FAKETIME_FORCE_MONOTONIC_FIX": "0",
+        # With false file times, Python compiles each module again, and spoils its cache for other processes.
+        "NO_FAKE_STAT": "1",
     }
 
 
