@@ -14,11 +14,11 @@ from tests.integration.proxy.harness import ProxyProcess
 from tests.integration.test_host_limits import beginning_with
 
 ENGINE = """
-import pathlib, socket
+import os, pathlib, socket
 system = socket.getaddrinfo
 def getaddrinfo(host, *args, **kwargs):
     if host.endswith(".test"):
-        if not pathlib.Path(__file__).with_name(host).exists():
+        if not pathlib.Path(os.environ["PLANTED_SOURCE"]).with_name(host).exists():
             raise socket.gaierror(socket.EAI_AGAIN, "Temporary failure in name resolution")
         host = "127.0.0.1"
     return system(host, *args, **kwargs)

@@ -14,19 +14,20 @@ import redis
 from respraft.config import MIB
 from respraft.config.open_files import raise_limit
 from tests.integration.certificates import Files
-from tests.integration.cluster import REPOSITORY, ClusterFactory
+from tests.integration.cluster import ClusterFactory
 from tests.integration.eventually import eventually
+from tests.integration.forked import PLANTED
 from tests.integration.ports import LOOPBACK
 from tests.integration.prometheus import prometheus
 
 LIMIT = 300
 
 NAME_SERVER = """
-import pathlib, socket
+import os, pathlib, socket
 system = socket.getaddrinfo
 def getaddrinfo(host, *args, **kwargs):
     if host.endswith(".test"):
-        if pathlib.Path(__file__).with_name("down").exists():
+        if pathlib.Path(os.environ["PLANTED_SOURCE"]).with_name("down").exists():
             raise socket.gaierror(socket.EAI_AGAIN, "Temporary failure in name resolution")
         host = "127.0.0.1"
     return system(host, *args, **kwargs)
@@ -41,9 +42,9 @@ os.sysconf = lambda name: (128 << 20) // system("SC_PAGE_SIZE") if name == "SC_P
 
 
 def beginning_with(directory: Path, code: str) -> dict[str, str]:
-    """Return an environment in which Python runs some code first."""
-    (directory / "sitecustomize.py").write_text(code)
-    return {"PYTHONPATH": f"{directory}:{REPOSITORY}"}
+    """Return an environment in which respraft runs some code first."""
+    (file := directory / "sitecustomize.py").write_text(code)
+    return {PLANTED: str(file)}
 
 
 def half_open(kind: str, port: int, context: ssl.SSLContext) -> socket.socket:
@@ -56,6 +57,7 @@ def half_open(kind: str, port: int, context: ssl.SSLContext) -> socket.socket:
     return connection
 
 
+@pytest.mark.fresh  # The watchdog needs descriptors, too.
 @pytest.mark.parametrize("mode", ["off", "optional"])
 def test_idle_connections_leave_descriptors_for_storage(make_cluster: ClusterFactory, tmp_path, mode):
     raise_limit()
@@ -126,6 +128,7 @@ def test_a_node_with_too_little_memory_says_so_and_refuses_what_would_end_it(mak
         eventually(lambda: monitor.firing("RespraftHostProblem"))
 
 
+@pytest.mark.fresh
 def test_a_high_maxclients_is_accepted_and_leaves_the_state_its_descriptors(make_cluster, tmp_path):
     code = "import resource; resource.setrlimit(resource.RLIMIT_NOFILE, (1024, 1024))"
     environments = {1: beginning_with(tmp_path, code)}

@@ -4,7 +4,6 @@ import contextlib
 import signal
 import ssl
 import subprocess
-import sys
 import urllib.request
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -14,7 +13,7 @@ import redis
 import trustme
 
 from tests.integration.certificates import Files
-from tests.integration.cluster import REPOSITORY, Cluster, ClusterFactory
+from tests.integration.cluster import Cluster, ClusterFactory
 from tests.integration.commands import address, done, in_process, refused, respraft
 from tests.integration.eventually import eventually
 from tests.integration.ports import LOOPBACK
@@ -121,10 +120,9 @@ def test_wrong_files_are_named(tmp_path: Path, files: Files, content: str | None
         files.certificate.write_text(content)
     cluster = Cluster(tmp_path / "cluster", nodes=1, settings=files.settings("required"))
     config = tmp_path / "cluster" / "node-1" / "respraft.toml"
-    command = [sys.executable, "-m", "respraft", "server", "--config", str(config)]
-    done = subprocess.run(command, cwd=REPOSITORY, capture_output=True, text=True, check=False, timeout=60)
-    assert done.returncode == 2
-    assert text in done.stderr + done.stdout
+    ended = respraft("server", "--config", config)
+    assert ended.returncode == 2
+    assert text in ended.stderr + ended.stdout
     assert not cluster.nodes[1].data.exists()
 
 

@@ -3,14 +3,13 @@
 import re
 import shlex
 import shutil
-import subprocess
-import sys
 from contextlib import ExitStack
 
 import pytest
 import redis
 
-from tests.integration.cluster import REPOSITORY, SECRET
+from tests.integration import forked
+from tests.integration.cluster import SECRET
 from tests.integration.commands import done, in_process, refused
 from tests.integration.eventually import eventually
 from tests.integration.ports import LOOPBACK, free_base
@@ -31,8 +30,7 @@ class Node:
         self.kill()
         words = [*self.flags, *flags, "--bind", LOOPBACK, "--port", self.port, "--dir", self.data]
         with self.log.open("w") as log:
-            command = [sys.executable, "-m", "respraft", "server", *map(str, words)]
-            self.process = subprocess.Popen(command, cwd=REPOSITORY, stderr=log)
+            self.process = forked.start(["server", *words], {}, log, log)
         return self
 
     def kill(self):
