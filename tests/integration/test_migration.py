@@ -12,6 +12,7 @@ from typing import Any, Final
 import pytest
 import redis
 
+from respraft.rdb.file_reader import PART_ELEMENTS, WHOLE_STREAM_ELEMENTS_MAX, WHOLE_UNITS_MAX
 from tests.integration.clients import THINK_S
 from tests.integration.cluster import REPOSITORY, Cluster
 from tests.integration.commands import address, done, refused
@@ -51,15 +52,15 @@ def fill(client: Any) -> None:
     pipe = client.pipeline(transaction=False)
     for number in range(2000):
         pipe.set(f"key:{number}", chance.choice([number, -70_000 * number, "text " * 9, chance.randbytes(9)]))
-    for start in range(0, 20_000, 1000):
-        numbers = range(start, start + 1000)
-        pipe.sadd("large set", *[f"member {number}" for number in numbers])
-        pipe.hset("large hash", mapping={number: number for number in numbers})
-        pipe.zadd("large sorted set", {number: number / 7 for number in numbers})
-        pipe.rpush("large list", *numbers)
-        pipe.rpush("compressible", *["same"] * 1000)
-        for number in numbers:
-            pipe.xadd("large stream", {"number": number})
+    numbers = range(4 * PART_ELEMENTS)
+    assert len(numbers) > WHOLE_UNITS_MAX and 2 * len(numbers) > WHOLE_STREAM_ELEMENTS_MAX
+    pipe.sadd("large set", *[f"member {number}" for number in numbers])
+    pipe.hset("large hash", mapping={number: number for number in numbers})
+    pipe.zadd("large sorted set", {number: number / 7 for number in numbers})
+    for number in numbers:
+        pipe.xadd("large stream", {"number": number})
+    pipe.rpush("large list", *range(20_000))  # A list is divided by its bytes.
+    pipe.rpush("compressible", *["same"] * 20_000)
     pipe.set("expires", 1, ex=100_000)
     pipe.set("long", "x" * 1_000_000)
     pipe.set("longest", chance.randbytes(20_000_000))
