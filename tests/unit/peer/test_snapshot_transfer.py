@@ -196,12 +196,16 @@ def test_a_receiver_may_decline_at_any_time() -> None:
         [("a", 1), ("a", 1)],
         [("a", -1)],
         [("a", FILE_BYTES_MAX + 1)],
-        [(f"{number}", 1) for number in range(FILES_MAX + 1)],
     ],
 )
 def test_an_invalid_offer_is_refused(files: list[FileSize]) -> None:
     with pytest.raises(PeerProtocolError):
         check_offer(Offer(1, 7, 3, 5, files))
+
+
+def test_an_offer_of_too_many_files_is_refused() -> None:
+    with pytest.raises(PeerProtocolError):
+        check_offer(Offer(1, 7, 3, 5, [(f"{number}", 1) for number in range(FILES_MAX + 1)]))
 
 
 @pytest.mark.parametrize(

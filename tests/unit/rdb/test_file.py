@@ -2,6 +2,7 @@
 
 import io
 import tracemalloc
+from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
@@ -78,28 +79,34 @@ def test_what_is_written_is_read() -> None:
 
 
 @pytest.mark.parametrize(
-    ("value", "command"),
+    ("encoded", "command"),
     [
-        (encode_list([b"%d" % number for number in range(100_000)]), b"RPUSH"),
-        (encode_list([b"same"] * 100_000), b"RPUSH"),
-        (encode_set([b"member %d" % number for number in range(5000)], integers=False), b"SADD"),
-        (encode_set([b"%d" % number for number in range(100_000)], integers=True), b"SADD"),
+        (lambda: encode_list([b"%d" % number for number in range(100_000)]), b"RPUSH"),
+        (lambda: encode_list([b"same"] * 100_000), b"RPUSH"),
+        (lambda: encode_set([b"member %d" % number for number in range(5000)], integers=False), b"SADD"),
+        (lambda: encode_set([b"%d" % number for number in range(100_000)], integers=True), b"SADD"),
         (
-            encode_fields([each for number in range(5000) for each in (b"%d" % number, b"x")], packed=False),
+            lambda: encode_fields(
+                [each for number in range(5000) for each in (b"%d" % number, b"x")], packed=False
+            ),
             b"HSET",
         ),
         (
-            encode_fields(
+            lambda: encode_fields(
                 [each for number in range(5000) for each in (b"%d" % number, b"x" * 100)], packed=True
             ),
             b"HSET",
         ),
-        (encode_sorted_set([(b"%d" % number, number / 3) for number in range(5000)], packed=False), b"ZADD"),
-        (encode_list([b"x" * WHOLE_BYTES_MAX] * 3), b"RPUSH"),
+        (
+            lambda: encode_sorted_set([(b"%d" % number, number / 3) for number in range(5000)], packed=False),
+            b"ZADD",
+        ),
+        (lambda: encode_list([b"x" * WHOLE_BYTES_MAX] * 3), b"RPUSH"),
     ],
     ids=["list", "compressible list", "set", "intset", "hash", "listpack", "sorted set", "long elements"],
 )
-def test_a_large_collection_comes_in_parts(value: bytes, command: bytes) -> None:
+def test_a_large_collection_comes_in_parts(encoded: Callable[[], bytes], command: bytes) -> None:
+    value = encoded()
     [first, *parts, last] = commands(written((b"key", 99, value)))
     assert (first, last) == ([b"DEL", b"key"], [b"PEXPIREAT", b"key", 99])
     assert {words[0] for words in parts} == {command} and len(parts) > 1

@@ -47,7 +47,6 @@ def _encoded(body: object) -> bytes:
         plain(0, ([[b"SET", b"k", b"v"]], [0, 0])),
         plain(0, ([[b"SET", b"k", b"v"]], [DATABASES])),
         plain(0, ([[b"SET", b"k", b"v"]], [-1])),
-        plain(0, ([[b"INCR", b"k"]] * (COMMANDS_MAX + 1), [])),
         plain(1, (b"SET", [[b"a", b"b"], [b"1"]])),
         plain(1, (b"SET", [])),
         plain(4, ([[b"INCR", b"k"]], [])),
@@ -66,6 +65,11 @@ def _encoded(body: object) -> bytes:
 def test_a_batch_that_could_not_be_applied_is_refused(payload: bytes) -> None:
     with pytest.raises(UnknownPayload):
         parse_foreign(payload, DATABASES)
+
+
+def test_a_batch_of_too_many_commands_is_refused() -> None:
+    with pytest.raises(UnknownPayload):
+        parse_foreign(plain(0, ([[b"INCR", b"k"]] * (COMMANDS_MAX + 1), [])), DATABASES)
 
 
 def test_a_batch_that_can_be_applied_is_decoded() -> None:
