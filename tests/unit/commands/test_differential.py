@@ -301,8 +301,8 @@ def test_every_number_of_arguments_gets_the_reply_of_redis(
 ) -> None:
     """Whatever the number of arguments, the reply is the same, mostly that it is the wrong number."""
     word = b"0.001" if spec.name in TIMEOUT_IS_LAST else b"1"
-    for count in range(8):
-        compare(redis, [[spec.name, *[word] * count]], proxied=proxied)
+    calls = [[spec.name, *[word] * count] for count in range(8)]
+    compare(redis, [args for call in calls for args in (call, [b"FLUSHDB"])], proxied=proxied)
 
 
 def compare(

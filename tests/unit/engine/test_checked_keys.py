@@ -145,21 +145,22 @@ class ConfusingCaller(Caller):
 class World:
     """A keyspace that is filled anew for each call."""
 
-    def __init__(self) -> None:
+    def __init__(self, command_group: str) -> None:
         self.keyspace = at_level(FEATURE_LEVEL)
         self.keyspace.machine.want_effects(0)
         self.keyspace.apply_all(
             [
                 words(line.format(key=f"{kind}{secret}", secret=secret))
-                for kind, lines in TEMPLATES.items()
+                for kind in ([command_group] if command_group in TEMPLATES else ["string", "list"])
                 for secret in SECRETS
-                for line in lines
+                for line in TEMPLATES[kind]
             ],
             OF_TEMPLATES,
         )
-        self.keyspace.apply_all(
-            [[b"SCRIPT", b"LOAD", SCRIPT], [b"FUNCTION", b"LOAD", LIBRARY.format(0).encode()]]
-        )
+        if command_group not in TEMPLATES:  # The commands of a data type run no Lua.
+            self.keyspace.apply_all(
+                [[b"SCRIPT", b"LOAD", SCRIPT], [b"FUNCTION", b"LOAD", LIBRARY.format(0).encode()]]
+            )
 
     def fill(self, templates: dict[bytes, str]) -> None:
         for database in DATABASES:
@@ -200,7 +201,7 @@ def differing(first: Contents, second: Contents) -> set[bytes]:
 
 @cache
 def payload() -> bytes:
-    dumped = World().keyspace.read([b"DUMP", b"string%d" % SECRETS[0]], OF_TEMPLATES)
+    dumped = World("string").keyspace.read([b"DUMP", b"string%d" % SECRETS[0]], OF_TEMPLATES)
     assert isinstance(dumped, bytes)
     return dumped
 
@@ -244,7 +245,7 @@ def try_call(
 )
 def test_a_command_uses_the_keys_that_the_acl_checks(definition: Definition) -> None:
     """The commands of search indexes are checked by prefix: see `tests/integration/test_search.py`."""
-    draw, worlds = random.Random(definition.name), [World(), World()]
+    draw, worlds = random.Random(definition.name), [World(group(definition)), World(group(definition))]
     caller = ConfusingCaller(definition, draw, payload())
     options = list(caller.options())
     has_keys = bool(definition.keys.step or definition.more_keys)
