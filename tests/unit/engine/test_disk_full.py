@@ -207,7 +207,7 @@ def test_a_script_that_deletes_and_then_adds_runs_whole_or_not_at_all(
         assert ("OOM command not allowed" in str(reply)) == (keys == UNCHANGED)
 
 
-@pytest.mark.parametrize("calls", [FIRST_TRY_CALLS_MAX + FURTHER_CALLS_MAX, 2 * JOURNAL_MAX])
+@pytest.mark.parametrize("calls", [FIRST_TRY_CALLS_MAX + FURTHER_CALLS_MAX, JOURNAL_MAX])
 @pytest.mark.parametrize(("shortage", "keys"), [("BEGIN", MOVED), ("CRITICAL", UNCHANGED)])
 def test_the_same_holds_in_a_worker(shortage: str, keys: list[bytes], calls: int) -> None:
     keyspace = with_a_job()

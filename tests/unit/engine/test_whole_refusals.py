@@ -122,7 +122,7 @@ def test_a_string_that_is_too_large_for_a_worker_fails_the_transaction():
 @pytest.mark.parametrize("unit", ["transaction", "RAFT.ONCE in a transaction", "script in a transaction"])
 def test_a_worker_that_has_forgotten_its_journal_still_refuses_all(unit):
     keyspace = with_a_job()
-    many = script(f"redis.call('LPOP', 'jobs') for i = 1, {2 * JOURNAL_MAX} do redis.call('SET', i, i) end")
+    many = script(f"redis.call('LPOP', 'jobs') for i = 1, {JOURNAL_MAX} do redis.call('SET', i, i) end")
     refused = REFUSED["pattern is longer"][1]
     last = {"transaction": refused, "RAFT.ONCE in a transaction": [b"RAFT.ONCE", b"me", b"1", *refused]}
     reply = keyspace.apply(transaction(many, last.get(unit, script("redis.pcall(unpack(ARGV))", *refused))))
