@@ -27,10 +27,7 @@ from tests.integration.ports import free_base
 PROJECT = Path(__file__).parents[3]
 
 STAND_IN = """
-import http.server, os, sys
-from pathlib import Path
-from respraft.config import parse_address
-from respraft.config.loader import load
+import http.server, os, sys, tomllib
 
 class Ready(http.server.BaseHTTPRequestHandler):
     def do_GET(self):
@@ -39,11 +36,13 @@ class Ready(http.server.BaseHTTPRequestHandler):
     def log_message(self, *_):
         pass
 
-config = load(Path(sys.argv[1]))
-print(f"I am node {config.node.id}", file=sys.stderr, flush=True)
-if config.node.id == int(os.environ.get("DIES", "0")):
+with open(sys.argv[1], "rb") as file:
+    config = tomllib.load(file)
+node_id, (host, port) = config["node"]["id"], config["http"]["listen"].split(":")
+print(f"I am node {node_id}", file=sys.stderr, flush=True)
+if node_id == int(os.environ.get("DIES", "0")):
     sys.exit("the disk is gone")
-http.server.HTTPServer(parse_address(config.http.listen), Ready).serve_forever()
+http.server.HTTPServer((host, int(port)), Ready).serve_forever()
 """
 
 LAUNCH = """
@@ -140,6 +139,7 @@ def test_a_cluster_starts_shows_what_to_type_and_stops(launch: Launch, port: int
     for node_id in (1, 2, 3):
         home = tmp_path / "data" / f"node-{node_id}"
         os.kill(int((home / "respraft.pid").read_text()), 0)
+        assert load(home / "respraft.toml").node.id == node_id
         assert (home / "respraft.log").read_text() == f"I am node {node_id}\n"
 
     assert cluster.end(signal.SIGINT) == 0

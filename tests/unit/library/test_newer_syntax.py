@@ -1,7 +1,6 @@
 """Annotations without quotes, `type` aliases, type parameters and protocols in the classes of users."""
 
 from collections.abc import Collection
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Protocol
 
 import pytest
@@ -9,6 +8,7 @@ import pytest
 import respraft
 from respraft.library.methods import Methods
 from respraft.testing import Cluster
+from tests.unit.library.shop import Item, Order, Shop
 
 if TYPE_CHECKING:
     from decimal import Decimal
@@ -16,41 +16,9 @@ if TYPE_CHECKING:
     from respraft import Context
 
 
-class Shop(respraft.Machine):
-    orders: list[Order]
-
-    def __init__(self):
-        self.orders = []
-
-    @respraft.write
-    def order(self, context: Context, item: Item, gift: Item | None = None) -> list[Order]:
-        self.orders.append(Order([item], gift))
-        return self.orders
-
-    @respraft.read
-    def last(self, context: Context) -> Order:
-        return self.orders[-1]
-
-    @respraft.command("ORDERS", arity=2, kind="read")
-    def count(self, context: Context, more: int) -> int:
-        return len(self.orders) + more
-
-
 class QuotedShop(respraft.Machine):
     @respraft.write
     def order(self, context: "Context", item: "Item", gift: "Item | None" = None) -> "list[Order]": ...
-
-
-@dataclass
-class Order:
-    items: list[Item]
-    gift: Item | None
-
-
-@dataclass
-class Item:
-    name: str
-    parts: list[Item]
 
 
 def test_calls_and_snapshots_have_the_later_classes():
