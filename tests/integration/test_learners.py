@@ -149,6 +149,7 @@ def test_delay_on_a_link_is_lag_and_no_wrong_clock(make_cluster):
             while time.monotonic() < end_s:
                 client.incr("n")
                 assert not any("clock_skew" in findings(page(cluster, each)) for each in (1, 2))
+                time.sleep(0.1)
         assert 2 <= lag(cluster, 1) < 7 and 2 <= lag(cluster, 2) < 7
     finally:
         proxy.close()
