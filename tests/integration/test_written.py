@@ -14,7 +14,7 @@ import redis
 
 from respraft.config.loader import load
 from respraft.version import VERSION
-from tests.fixtures.record import WRITTEN, run_library, run_respraft, send, shown, unpacked
+from tests.fixtures.record import LIBRARY, WRITTEN, run_respraft, send, shown, unpacked
 from tests.fixtures.release import (
     MOVED_KEY,
     REDIS_CONF,
@@ -27,8 +27,10 @@ from tests.fixtures.release import (
     shown_with_scores,
 )
 from tests.integration.cluster import REPOSITORY, Cluster
-from tests.integration.commands import refused
+from tests.integration.commands import done, refused
+from tests.integration.defects import plant
 from tests.integration.groups import Sharded
+from tests.integration.ports import free_ports
 from tests.integration.releases import COMMITS, FIRST, PREVIOUS, contents, open_cluster, plain_client
 from tests.integration.swapping.instance import REDIS, Instance
 
@@ -165,9 +167,13 @@ def test_an_export_has_the_large_strings_of_the_first_release(tmp_path: Path) ->
 
 
 @pytest.mark.parametrize("name", [pytest.param(FIRST, marks=pytest.mark.quick), *LATER])
-def test_a_directory_of_the_library_has_its_state(name: str, tmp_path: Path) -> None:
+def test_a_directory_of_the_library_has_its_state(
+    name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     archive = unpacked(name, tmp_path)
-    assert run_library(REPOSITORY, archive / "library") == json.loads((archive / "library.json").read_text())
+    plant(tmp_path, monkeypatch, LIBRARY)  # It takes the arguments, and exits before `main`.
+    printed = done(archive / "library", *free_ports(1))
+    assert json.loads(printed) == json.loads((archive / "library.json").read_text())
 
 
 @pytest.mark.quick
