@@ -2,8 +2,6 @@
 
 import contextlib
 import signal
-import subprocess
-import sys
 from collections.abc import Iterator
 from functools import partial
 from itertools import takewhile
@@ -21,8 +19,9 @@ from respraft.migration.source import Source
 from respraft.migration.target import Target
 from respraft.net.client import Connection, ServerFailed, packed
 from tests.compat.moving.move import move
+from tests.integration.background import Background
 from tests.integration.certificates import Files
-from tests.integration.cluster import REPOSITORY, Cluster
+from tests.integration.cluster import Cluster
 from tests.integration.commands import address, done, refused, respraft
 from tests.integration.eventually import eventually
 from tests.integration.ports import free_ports
@@ -103,14 +102,8 @@ def fill(client: Any) -> None:
     pipe.execute()
 
 
-def importing(*words: object) -> subprocess.Popen[str]:
-    return subprocess.Popen(
-        [sys.executable, "-m", "respraft", "import", "--yes", *map(str, words)],
-        cwd=REPOSITORY,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.STDOUT,
-        text=True,
-    )
+def importing(*words: object) -> Background:
+    return Background("import", "--yes", *words)
 
 
 def url(server: Any) -> str:

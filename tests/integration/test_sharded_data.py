@@ -16,6 +16,7 @@ from respraft.cli.shard.groups import describe, send
 from respraft.keyspace.shard_map import Plan, SlotRange
 from respraft.net.client import Server, packed
 from tests.compat.redis_cluster import redis_cluster
+from tests.integration.background import Background
 from tests.integration.cluster import REPOSITORY
 from tests.integration.commands import done, in_process, refused, respraft
 from tests.integration.eventually import eventually
@@ -153,7 +154,7 @@ def test_restored_groups_serve_after_the_command_that_restore_names(saved, tmp_p
     repair = succeeds("restore", saved / "backup", *flags).rpartition("run: respraft ")[2].split()
     with ExitStack() as stack:
         for group in (1, 2):
-            started(stack, "server", *flags, "--group", group, stderr=subprocess.DEVNULL)
+            stack.callback(stack.enter_context(Background("server", *flags, "--group", group)).kill)
         eventually(lambda: all(in_process("status", each).returncode == 0 for each in repair[2:]))
         succeeds(*repair)
         check_data(port)
@@ -199,7 +200,8 @@ def empty(pair):
 
 def following(stack, *words):
     """Return an import that has caught up."""
-    process = started(stack, "import", "--yes", *words, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+    process = stack.enter_context(Background("import", "--yes", *words))
+    stack.callback(process.terminate)
     assert any(line.startswith("Up to date") for line in process.stdout)
     return process
 
