@@ -8,7 +8,7 @@ from typing import Final
 
 import pytest
 
-from tests.integration.clients import Incrementer, assert_counted_once, assert_no_errors, progress
+from tests.integration.clients import THINK_S, Incrementer, assert_counted_once, assert_no_errors, progress
 from tests.integration.cluster import Cluster, ClusterFactory, Settings, merged
 from tests.integration.eventually import eventually
 
@@ -41,7 +41,7 @@ def left_behind(cluster: Cluster, follower: int) -> dict[str, bytes]:
     cluster.kill(follower)
     leader = cluster.leader()
     has = cluster.status(leader)["last_index"]
-    values = fill(cluster, leader, "missed", 4000)
+    values = fill(cluster, leader, "missed", 1000, 4000)
     write_until_cut(cluster, leader, has + 1)
     return values
 
@@ -98,12 +98,12 @@ def test_a_follower_that_lacks_compacted_entries_catches_up_under_load(make_clus
     cluster = make_cluster(settings=CUT_OFTEN).start()
     follower = cluster.followers()[0]
     values = left_behind(cluster, follower)
-    clients = [Incrementer(cluster, "counter", home) for home in cluster.living()]
+    clients = [Incrementer(cluster, "counter", home, THINK_S) for home in cluster.living()]
     progress(clients, 50)
     cluster.start(follower)
     eventually(lambda: caught_up(cluster, follower), what="the follower caught up")
     assert "installed a snapshot" in cluster.log_text(follower)
-    clients.append(Incrementer(cluster, "counter", follower))
+    clients.append(Incrementer(cluster, "counter", follower, THINK_S))
     progress(clients, 50)
     assert_serves(cluster, follower, values)
     for client in clients:
@@ -167,7 +167,7 @@ def test_the_log_stays_bounded_under_an_endless_load(make_cluster: ClusterFactor
 
 def test_a_node_restarts_from_a_compacted_log(make_cluster: ClusterFactory) -> None:
     cluster = make_cluster(settings=CUT_OFTEN).start()
-    values = fill(cluster, cluster.leader(), "key", 3000)
+    values = fill(cluster, cluster.leader(), "key", 750, 4000)
     write_until_cut(cluster, cluster.leader(), 1)
     # Nobody is behind then, so that none of them needs another one's state.
     eventually(lambda: len({cluster.status(each)["applied_index"] for each in cluster.nodes}) == 1)
