@@ -40,10 +40,9 @@ SOME_CASES = [
 def start(make_cluster, tmp_path, monkeypatch):
     plant(tmp_path, monkeypatch)
 
-    def start(nodes, faulty=3, watchdog_s=2):
+    def start(nodes, faulty=3):
         sound = {node_id: {"IS_SOUND": "1"} for node_id in range(faulty + 1, nodes + 1)}
-        watchdog = {} if ALL else {"node": {"watchdog_s": watchdog_s}}
-        settings = {"storage": {"compare_interval_s": 1}} | watchdog
+        settings = {"storage": {"compare_interval_s": 1}} | ({} if ALL else {"node": {"watchdog_s": 2}})
         return make_cluster(nodes=nodes, settings=settings, environments=sound).start()
 
     return start
@@ -119,7 +118,7 @@ def writing(cluster):
 @pytest.mark.parametrize(("defect", "place", "share"), list(EACH_CASE) if ALL else SOME_CASES)
 def test_the_cluster_serves_again_without_a_person(start, defect, place, share):
     faulty, nodes = map(int, share.split("/"))
-    cluster = start(nodes, faulty, watchdog_s=1 if defect == "spin" else 2)
+    cluster = start(nodes, faulty)
     as_app = {"username": "app", "password": "any"}
     ask(cluster, nodes, "ACL", "SETUSER", "app", "on", "nopass", "~*", "+@all")
     ask(cluster, nodes, "FT.CREATE", "books", "SCHEMA", "text", "TEXT")

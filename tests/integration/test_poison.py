@@ -33,9 +33,9 @@ def start(make_cluster, tmp_path, monkeypatch):
     return start
 
 
-def skip(cluster, node_id, *arguments, typed=None, **options):
-    words = "skip", "--config", cluster.nodes[node_id].directory / "respraft.toml", *arguments
-    return respraft(*words) if typed is None else typing(typed, *words, **options)
+def skip(cluster, node_id, *arguments, typed="\n", **options):
+    config = cluster.nodes[node_id].directory / "respraft.toml"
+    return typing(typed, "skip", "--config", config, *arguments, **options)
 
 
 def last_line(cluster, node_id):
@@ -119,7 +119,7 @@ def test_status_names_the_read_in_which_another_member_is_stuck(start):
     cluster = start(3, watchdog_s=300)
     leader = cluster.leader()
     stuck = cluster.others(leader)[0]
-    get_stuck(cluster, stuck, "STRLEN", "deadlock")
+    get_stuck(cluster, stuck, "STRLEN", "spin")
     addresses = [f"127.0.0.1:{cluster.nodes[each].client_port}" for each in (stuck, leader)]
     document = json.loads(status("--json", ",".join(addresses)).stdout)
     cluster.kill(stuck)
@@ -132,7 +132,7 @@ def test_status_names_the_read_in_which_another_member_is_stuck(start):
 
 @pytest.mark.requires_tool("redis-cli")
 def test_skipping_asks_first_checks_the_entry_and_saves_its_commands(start):
-    cluster = start(1, watchdog_s=1)
+    cluster = start(1)
     with cluster.client(1) as client:
         client.set("kept", "1")
     assert "in use by another process" in skip(cluster, 1, "--index", 1, "--term", 1).stderr
@@ -199,7 +199,7 @@ def test_the_next_start_names_the_entry_in_which_a_node_was_killed(start):
 
 
 def test_a_hang_in_a_read_needs_only_a_restart(start):
-    cluster = start(1, watchdog_s=1)
+    cluster = start(1)
     send(cluster, 1, ("STRLEN", "spin"))
     assert cluster.wait(1) == EXIT_STUCK
     assert last_line(cluster, 1).endswith(

@@ -22,12 +22,10 @@ from tests.integration.wire import Connection
 
 pytestmark = pytest.mark.slow
 
-PAUSE_S = 0.05
-
 
 @contextmanager
-def writing(proxy, name, hurry=None):
-    """Write with pipelines and transactions. Each write must run once. Pause only while `hurry` is clear."""
+def writing(proxy, name):
+    """Write all the time, with pipelines and transactions. Each write must run once."""
     counts, stop = [0, 0], threading.Event()
 
     def work(number):
@@ -38,8 +36,6 @@ def writing(proxy, name, hurry=None):
                 replies = client.pipeline(transaction=number == 0).strlen(key).append(key, "x").execute()
                 assert replies == [count, count + 1]
                 counts[number] += 1
-                if hurry:
-                    hurry.wait(PAUSE_S)
 
     def go_on():
         enough = [count + 5 for count in counts]
@@ -95,7 +91,6 @@ def test_a_held_upgrade_and_its_way_back_lose_and_double_nothing_through_both_pr
             start(node_id)
 
     def start(node_id):
-        hurry.clear()
         cluster.start(node_id)
         enough = [each["jobs"] + 3 for each in counts]
         for proxy in proxies:
@@ -103,7 +98,6 @@ def test_a_held_upgrade_and_its_way_back_lose_and_double_nothing_through_both_pr
         eventually(
             lambda: any(each.done() for each in jobs) or all(map(int.__gt__, passed(), enough, strict=False))
         )
-        hurry.set()  # Writes are in flight when the next node ends.
 
     def passed():
         return [each["jobs"] for each in counts]
@@ -119,17 +113,15 @@ def test_a_held_upgrade_and_its_way_back_lose_and_double_nothing_through_both_pr
     for node in cluster.nodes.values():
         node.code = old
     addresses, over, counts = addresses_of(cluster.start()), threading.Event(), [Counter(), Counter()]
-    hurry = threading.Event()
     with ExitStack() as stack:
         proxies = [stack.enter_context(ProxyProcess(addresses, code=code)) for code in (old, REPOSITORY)]
         threads, jobs = stack.enter_context(ThreadPoolExecutor()), []
         stack.callback(over.set)
         for number, proxy in enumerate(proxies):
-            stack.enter_context(writing(proxy.wait_usable(3), f"proxy{number}", hurry))
+            stack.enter_context(writing(proxy.wait_usable(3), f"proxy{number}"))
             connect = partial(proxy.client, protocol=2, single_connection_client=True)
             work = pass_jobs, connect, random.Random(number), 20, counts[number], over
             jobs.append(threads.submit(*work, queue=f"jobs{number}"))
-        hurry.set()
         roll(REPOSITORY, 1, 2)
         kill_nodes_in_use()
         roll(REPOSITORY, 3)
