@@ -3,14 +3,13 @@
 import io
 import os
 import subprocess
-import sys
 from contextlib import redirect_stderr, redirect_stdout
 from tempfile import TemporaryFile
 from unittest.mock import patch
 
 from respraft.cli import main as program
 from tests.integration import forked
-from tests.integration.cluster import REPOSITORY, Cluster
+from tests.integration.cluster import Cluster
 
 _TIMEOUT_S = 280
 """A command that hangs is killed before pytest ends the whole run."""
@@ -21,8 +20,12 @@ _PARSER = program.make_parser()
 
 def respraft(*words: object, **environment: str) -> subprocess.CompletedProcess[str]:
     """Run a command."""
+    return _run(words, environment)
+
+
+def _run(words, environment, stdin=None):
     with TemporaryFile("w+") as stdout, TemporaryFile("w+") as stderr:
-        process = forked.start(words, environment, stdout, stderr)
+        process = forked.start(words, environment, stdout, stderr, stdin=stdin)
         try:
             code = process.wait(_TIMEOUT_S)
         finally:
@@ -53,20 +56,9 @@ def typing(text: str, *words: object, on_terminal: bool = True) -> subprocess.Co
         keyboard, stdin = os.openpty()
     else:
         stdin, keyboard = os.pipe()
-    try:
-        os.write(keyboard, text.encode())
-        return subprocess.run(
-            [sys.executable, "-m", "respraft", *map(str, words)],
-            cwd=REPOSITORY,
-            stdin=stdin,
-            capture_output=True,
-            text=True,
-            check=False,
-            timeout=_TIMEOUT_S,
-        )
-    finally:
-        os.close(keyboard)
-        os.close(stdin)
+    with os.fdopen(keyboard, "wb", buffering=0) as keys, os.fdopen(stdin, "rb") as typed:
+        keys.write(text.encode())
+        return _run(words, {}, typed)
 
 
 def address(cluster: Cluster, node_id: int) -> str:

@@ -51,7 +51,7 @@ has_watchdog = True
 """`tests/plugin.py` sets both for each test."""
 
 
-def start(words, environment, stdout, stderr, *, template=0, code=REPOSITORY, cwd=None):
+def start(words, environment, stdout, stderr, *, stdin=None, template=0, code=REPOSITORY, cwd=None):
     """Start respraft in a session of its own, with these variables in addition. Return its process."""
     words, cwd = [*map(str, words)], cwd or code
     variables = os.environ | environment
@@ -59,12 +59,13 @@ def start(words, environment, stdout, stderr, *, template=0, code=REPOSITORY, cw
     if is_allowed and not is_fresh and (code / _SINCE_0_8).exists():
         sources = (code / "respraft").resolve().parent
         origin = _template(sources, template % TEMPLATES if code == REPOSITORY else 0)
-        return Fork(origin, words, _with_defaults(code, environment), cwd, (stdout, stderr))
+        streams = stdout, stderr, *[stdin] * bool(stdin)
+        return Fork(origin, words, _with_defaults(code, environment), cwd, streams)
     return subprocess.Popen(
         [*PROGRAM, *words],
         cwd=cwd,
         env=environment_for(code, environment),
-        stdin=subprocess.DEVNULL,
+        stdin=stdin or subprocess.DEVNULL,
         stdout=stdout,
         stderr=stderr,
         start_new_session=True,
@@ -97,10 +98,10 @@ def state_of(task):
 class Fork:
     """Has the methods of `subprocess.Popen` that need no pipes."""
 
-    def __init__(self, template, words, environment, cwd, outputs):
+    def __init__(self, template, words, environment, cwd, streams):
         self.args = [*PROGRAM, *words]
         request = {"words": words, "environment": environment, "cwd": str(cwd), "has_watchdog": has_watchdog}
-        self.pid = template.ask(request, outputs)
+        self.pid = template.ask(request, streams)
         self.returncode = None
         self._template = template
         self._reaping = threading.Lock()
@@ -171,9 +172,9 @@ def _template(sources, number):
 
 
 def _fork_on_request(channel):
-    """Serve as a template. Only the forks return, each with its request and outputs."""
+    """Serve as a template. Only the forks return, each with its request and streams."""
     while True:
-        message, outputs, _, _ = socket.recv_fds(channel, _MESSAGE_BYTES_MAX, 2)
+        message, streams, _, _ = socket.recv_fds(channel, _MESSAGE_BYTES_MAX, 3)
         if not message:
             sys.exit()
         request = json.loads(message)
@@ -181,9 +182,9 @@ def _fork_on_request(channel):
             has_ended, status = os.waitpid(request["reap"], os.WNOHANG)  # It may still have threads.
             reply = os.waitstatus_to_exitcode(status) if has_ended else None
         elif not (reply := os.fork()):
-            return request, outputs
-        for output in outputs:
-            os.close(output)
+            return request, streams
+        for stream in streams:
+            os.close(stream)
         channel.send(json.dumps(reply).encode())
 
 
@@ -229,6 +230,16 @@ def _leave_out_watchdog():
     supervision._start = lambda *_: _NoWatchdog()
 
 
+def _take(streams):
+    """Make these the standard streams. The old objects remember what kind of file the template had."""
+    for number, stream in zip((1, 2, 0), streams, strict=False):
+        os.dup2(stream, number)
+        os.close(stream)
+    sys.stdin = sys.__stdin__ = os.fdopen(0, closefd=False)
+    sys.stdout = sys.__stdout__ = os.fdopen(1, "w", closefd=False)
+    sys.stderr = sys.__stderr__ = os.fdopen(2, "w", buffering=1, errors="backslashreplace", closefd=False)
+
+
 def _main():
     gc.disable()
     sources = Path(sys.argv[2])
@@ -242,11 +253,9 @@ def _main():
     gc.freeze()  # Otherwise each fork would copy these pages in its first collection.
     gc.enable()
     with socket.socket(fileno=int(sys.argv[1])) as channel:
-        request, outputs = _fork_on_request(channel)
+        request, streams = _fork_on_request(channel)
     os.setsid()
-    for number, output in enumerate(outputs, start=1):
-        os.dup2(output, number)
-        os.close(output)
+    _take(streams)
     os.chdir(request["cwd"])
     os.environ.clear()
     os.environ.update(request["environment"])

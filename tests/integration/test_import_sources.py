@@ -13,6 +13,7 @@ import redis
 from respraft.keyspace.slots import slot_of
 from respraft.migration.psync import Replica
 from respraft.migration.source import Source, SourceChanged
+from tests.integration.background import Background
 from tests.integration.cluster import Cluster
 from tests.integration.commands import address, refused, respraft
 from tests.integration.eventually import eventually
@@ -73,7 +74,7 @@ def redis_cluster(stack: contextlib.ExitStack, directory: Path) -> list[Any]:
     return nodes
 
 
-def following(stack: contextlib.ExitStack, *words: object) -> subprocess.Popen[str]:
+def following(stack: contextlib.ExitStack, *words: object) -> Background:
     process = stack.enter_context(importing(*words))
     stack.callback(process.kill)
     assert process.stdout is not None
