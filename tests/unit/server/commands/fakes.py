@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from types import SimpleNamespace
 from typing import cast
@@ -237,11 +237,17 @@ class FakeClient:
         self.closes = True
 
 
+@cache
+def _no_users() -> Users:
+    """Return the users of a keyspace that no test can change. Each client would otherwise make one."""
+    return Keyspace().machine.users
+
+
 def make_accounts(
     requirepass: str = "", table: CommandTable = COMMANDS, users: Users | None = None
 ) -> Accounts:
     """Return the accounts of a node. By default, its state has no users."""
-    stored = users or Keyspace().machine.users
+    stored = users or _no_users()
     return Accounts(
         lambda _client: table,
         effects=make_effects(),
