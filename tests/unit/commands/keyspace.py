@@ -1,6 +1,7 @@
 """A keyspace to try commands on: the machine over a store in memory, and a clock that a test turns."""
 
 import random
+import re
 import shlex
 
 from respraft.commands.registry import lookup
@@ -30,6 +31,13 @@ NOON_MS = 1_700_000_000_000
 
 OTHER_TYPE = 0x0E
 """A record type that is no string, and none that will come."""
+
+
+def split(line: str) -> list[bytes]:
+    """Return the words of a command that is written as in redis-cli, quotes included."""
+    if re.search(r"""['"\\\v\f]""", line):  # `shlex` is slow, and other lines do not need it.
+        return [word.encode("latin-1") for word in shlex.split(line)]
+    return line.encode("latin-1").split()
 
 
 class Keyspace:
@@ -95,7 +103,7 @@ class Keyspace:
 
     def __call__(self, line: str, database: int = 0) -> Reply:
         """Run a command that is written as in redis-cli, quotes included."""
-        return self.run([word.encode("latin-1") for word in shlex.split(line)], database)
+        return self.run(split(line), database)
 
     def pass_entry(self) -> None:
         """Apply an entry without commands, after which keys expire and indexes are built."""
