@@ -15,6 +15,7 @@ from typing import Final
 import pytest
 
 from respraft import version
+from tests.project.test_structure import statements_in, tree_of
 
 PROJECT: Final = Path(__file__).parents[2]
 COMPILED: Final[tuple[str, ...]] = runpy.run_path(str(PROJECT / "setup.py"))["MODULES"]
@@ -28,8 +29,8 @@ INTERPRETED: Final = sorted(
 @cache
 def outline_of(name: str) -> list[ast.stmt]:
     """Return the classes and the imports of a module, at any depth."""
-    tree = ast.parse((PROJECT / name).read_text(encoding="utf-8"))
-    return [node for node in ast.walk(tree) if isinstance(node, ast.ClassDef | ast.ImportFrom)]
+    statements = statements_in(tree_of(PROJECT / name))
+    return [node for node in statements if isinstance(node, ast.ClassDef | ast.ImportFrom)]
 
 
 def classes_of(name: str) -> list[ast.ClassDef]:
@@ -56,7 +57,7 @@ def test_compiled_modules_define_no_structs(name: str) -> None:
 
 @pytest.mark.parametrize("name", [name for name in COMPILED if "/keyspace/" in name or "/commands/" in name])
 def test_compiled_modules_keep_no_generator_expression_over_rows(name):
-    for node in ast.walk(ast.parse((PROJECT / name).read_text(encoding="utf-8"))):
+    for node in statements_in(tree_of(PROJECT / name)):
         if isinstance(node, ast.Return | ast.Assign):
             assert not isinstance(node.value, ast.GeneratorExp), (
                 f"line {node.lineno}: mypyc makes a list of it"

@@ -3,6 +3,7 @@
 import ast
 import asyncio
 import re
+from collections.abc import Iterator
 from functools import cache
 from graphlib import TopologicalSorter
 from pathlib import Path
@@ -129,6 +130,14 @@ def tree_of(path: Path) -> ast.Module:
     return ast.parse(path.read_text(encoding="utf-8"))
 
 
+def statements_in(parent: ast.AST) -> Iterator[ast.AST]:
+    """Yield the statements at any depth. `ast.walk` would also visit each expression."""
+    for block in ("body", "handlers", "cases", "orelse", "finalbody"):
+        for node in getattr(parent, block, ()):
+            yield node
+            yield from statements_in(node)
+
+
 def has_docstring(path: Path) -> bool:
     return bool(re.match(r'(#.*\n)*r?"""\S', path.read_text(encoding="utf-8")))
 
@@ -142,7 +151,7 @@ def part_of(path: Path) -> str:
 def imports_of(path: Path) -> list[str]:
     """Every module that is imported anywhere in the file, in full."""
     found = []
-    for node in ast.walk(tree_of(path)):
+    for node in statements_in(tree_of(path)):
         if isinstance(node, ast.Import):
             found += [alias.name for alias in node.names]
         elif isinstance(node, ast.ImportFrom):
