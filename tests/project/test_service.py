@@ -5,7 +5,6 @@ import shlex
 import signal
 import socket
 import subprocess
-import sys
 from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Final
@@ -17,7 +16,9 @@ from respraft.daemon.systemd import notify_started
 from respraft.exit_codes import EXIT_ADDRESS_MISSING
 from respraft.net.resolver import LookupFailed
 from respraft.node.preflight import AddressMissing, not_usable
+from tests.integration import forked
 from tests.integration.cluster import REPOSITORY, Cluster
+from tests.integration.commands import in_process
 from tests.integration.eventually import eventually
 from tests.integration.ports import LOOPBACK, free_base
 
@@ -81,11 +82,12 @@ def test_two_instances_of_the_template_share_one_configuration(tmp_path: Path) -
     with ExitStack() as stack:
         for instance in "12":
             words = line.replace("%i", instance).replace("/etc/respraft", str(tmp_path)).split()
-            process = subprocess.Popen([sys.executable, "-m", "respraft", *words], cwd=REPOSITORY)
-            stack.callback(stack.enter_context(process).kill)
-        eventually(
-            lambda: main.main(["shard", "create", f"{LOOPBACK}:{port}", f"{LOOPBACK}:{port + 10}"]) == 0
-        )
+            log = stack.enter_context((tmp_path / f"{instance}.log").open("w"))
+            process = forked.start(words, {forked.INIT_WAIT: ""}, log, log)
+            stack.callback(process.wait)
+            stack.callback(process.kill)
+        addresses = f"{LOOPBACK}:{port}", f"{LOOPBACK}:{port + 10}"
+        eventually(lambda: in_process("shard", "create", *addresses).returncode == 0)
     assert sorted(each.parent.name for each in tmp_path.glob("*/raft")) == ["group-1", "group-2"]
 
 
