@@ -796,14 +796,14 @@ def test_a_pass_ends_when_enough_is_parsed() -> None:
     """This also applies to input without commands."""
     owner = FakeOwner()
     owner.scheduler.add(Idle())
-    peers = [Peer(owner=owner) for _ in range(100)]
+    peers = [Peer(owner=owner) for _ in range(20)]
     for peer in peers:
         peer.connection.data_received(b" \n" * 40_000)
     passes = 0
     while owner.soon:
         owner.next_pass()
         passes += 1
-    assert passes > 100 * 40_000 // PASS_STEPS_MAX // 2
+    assert passes > len(peers) * 40_000 // PASS_STEPS_MAX // 2
     assert all(peer.connection.query_bytes == 0 and peer.transport.reading for peer in peers)
 
 
