@@ -116,10 +116,19 @@ class ClientOrdering:
             self.departure = self._order.depart(self)
             self._queued_s = self._turn_s = self.departure.left_s
 
-    @property
-    def heads_line(self) -> bool:
-        """Whether it departs, and waits for no earlier departure."""
-        return self.departure is not None and self._order.is_settled(self.departure.number - 1)
+    def resumed(self, now_s: float) -> None:
+        if self.departure is not None:
+            self._order.resumed_s = now_s
+
+    def hurries(self, refused_s: float) -> bool:
+        """Tell whether it resumes without a pause after a refusal, because others wait for its departure.
+
+        The first in line always does. The rest would keep the log overloaded, and wait for one's success.
+        """
+        order, departure = self._order, self.departure
+        return departure is not None and (
+            order.is_settled(departure.number - 1) or order.resumed_s > refused_s
+        )
 
     def left(self, now_s: float, *, is_gone: bool) -> None:
         """Note that the client has closed its side. `is_gone`: its socket takes no replies either."""

@@ -57,8 +57,11 @@ class End(Transport):
                 self._answer(wire.TO_PROXY.pack(wire.FRAME | wire.PONG, *[0] * 7))
 
     def refuse(self):
-        news = wire.encode(wire.News(cause=Cause.NODE.value))
-        self._answer(wire.TO_PROXY.pack(wire.FRAME, len(news), len(news), *[0] * 5) + news)
+        self.tell(wire.News(cause=Cause.NODE.value))
+
+    def tell(self, news):
+        body = wire.encode(news)
+        self._answer(wire.TO_PROXY.pack(wire.FRAME, len(body), len(body), *[0] * 5) + body)
 
 
 @pytest.mark.parametrize(("is_quick", "node"), [(True, "2"), (False, "1")])
@@ -147,7 +150,20 @@ def test_resumes_that_time_out_back_off_only_in_a_cluster_with_a_leader(fields, 
     assert cluster.kinds()[wire.HELLO] == resumes
 
 
-def test_of_the_departures_in_an_overloaded_cluster_only_the_first_resumes_without_a_pause():
+def test_refusals_behind_a_load_balancer_do_not_back_off():
+    """The probe and the link may reach different nodes."""
+    cluster = Cluster()
+    for node in cluster.proxy.nodes:
+        node.is_balancer = True
+    cluster.used_after(2 * IDLE_S)
+    client = cluster.client(b"INCR n\r\n")
+    cluster.refuses_after_s = 1
+    cluster.ends[-1].refuse()
+    cluster.used_after(17)
+    assert client._epoch - 1 == 17
+
+
+def test_in_an_overload_departures_back_off_until_the_first_one_gets_through():
     cluster = Cluster()
     clients = [cluster.client(b"INCR n\r\n") for _ in range(10)]
     cluster.refuses_after_s = 1
@@ -157,6 +173,13 @@ def test_of_the_departures_in_an_overloaded_cluster_only_the_first_resumes_witho
         link.refuse()
     cluster.used_after(17)
     assert [each._epoch - 1 for each in clients] == [17, *[5] * 9]
+
+    cluster.refuses_after_s = None
+    cluster.used_after(1)
+    assert [each._epoch - 1 for each in clients[1:]] == [5] * 9
+    clients[0]._link.stream.transport.tell(wire.News(node=clients[0].node.status.node))
+    cluster.used_after(0.2)
+    assert [each._epoch - 1 for each in clients[1:]] == [6] * 9
 
 
 def test_new_links_avoid_a_node_that_takes_none():
