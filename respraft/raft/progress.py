@@ -87,6 +87,7 @@ class Progress:
         "paused",
         "probe_last",
         "probing",
+        "refused_index",
         "removal_index",
         "removal_tick",
         "round_index",
@@ -117,6 +118,7 @@ class Progress:
         self.acks = AnswerTime()  # Appends with entries, numbered by last index.
         self.in_fast_majority = True  # See `leader.py`.
         self.sent_commit: Index = 0  # Highest index that an append has committed, or has vouched for.
+        self.refused_index: Index = 0  # The base of the last append that the peer has refused.
         self.vouched_index: Index = 0  # The peer may have committed up to here by itself (`vouching.py`).
         self.awaited_commit: Index = 0  # Clients of this peer wait for the commit of entries up to here.
         # The current round of catching up ends when the peer has this entry.
@@ -186,9 +188,10 @@ class Progress:
     def refused(self, reject_index: Index, retry_index: Index) -> None:
         """Note that the peer lacks the entry at `reject_index`. `retry_index` is the best place to try next.
 
-        After a late refusal of an older append, only the commit that it has reported is told again.
+        After a late refusal of an older append, only the commit that it has reported is told again, once.
         """
-        self.sent_commit = 0
+        if reject_index != self.refused_index:
+            self.refused_index, self.sent_commit = reject_index, 0
         if self.snapshot:
             return
         if reject_index <= self.match_index or (self.probing and reject_index != self.next_index - 1):

@@ -118,6 +118,8 @@ def test_a_commit_is_reported_again_if_its_report_has_overtaken_the_entry() -> N
     leader.receive(AppendResponse(2, 2, 0, 3, 2, 2))
     (notice,) = appends(cluster, 2)
     assert (notice.base_index, notice.commit_index, notice.entries) == (3, 3, [])
+    leader.receive(AppendResponse(2, 2, 0, 3, 2, 2))
+    assert appends(cluster, 2) == [], "once: a peer that has lost the entry would refuse for ever"
 
 
 def test_with_expect_commit_only_peers_with_waiting_clients_are_told_at_once() -> None:
