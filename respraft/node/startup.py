@@ -40,8 +40,6 @@ they change so that the previous release cannot read them."""
 KEY_OF_FORMAT: Final = META_PREFIX + b"format"
 """The first release (commit e3e9476) does not write it."""
 
-"""How much of the log is read at a time."""
-
 _RECORDS: Final = (b"r", b"s")
 """The range of a keyspace's records. A state of the library has no rows there."""
 
