@@ -61,6 +61,8 @@ WITH_WATCHDOG: Final = (
     "tests/integration/test_lifecycle.py",
     "tests/integration/test_poison.py",
     "tests/integration/test_stall.py",
+    "tests/integration/test_upgrade.py",
+    "tests/integration/test_way_back.py",
     "tests/integration/test_workers.py",
 )
 """Tests in which forked nodes start their watchdog. Nodes in new interpreters always do."""
