@@ -203,10 +203,10 @@ class LogClock:
     def hear_vote(self, voter: NodeId, wall_ms: int) -> None:
         """Note the wall clock of another voter from its vote, which may have waited since the election began.
 
-        If that explains why it is behind this node's wall clock, the two agree.
+        That wait counts if the two clocks then agree. Otherwise this node's wall clock may be the wrong one.
         """
         behind_ms, waited_ms = self.wall_ms - wall_ms, int(self.monotonic_ms - self._asked_at)
-        if 0 < behind_ms <= waited_ms + LAG_MS_MAX:
+        if 0 < behind_ms <= waited_ms + TOLERANCE_MS:
             wall_ms += min(behind_ms, waited_ms)
         self.hear(voter, wall_ms)
 

@@ -79,6 +79,19 @@ def test_messages_that_waited_during_a_pause_do_not_change_the_time() -> None:
     assert clock.heard() == HeardTime(term=2, said_ms=WALL + 1_500, ago_ms=0)
 
 
+@pytest.mark.parametrize(("ahead_ms", "begins_ms"), [(0, 5_000), (900, 5_000), (3_600_000, 0)])
+def test_a_late_vote_is_no_late_clock_unless_the_clocks_disagree(ahead_ms: int, begins_ms: int) -> None:
+    """A leader that began 5 s behind would not know it, and the next one would take that from each TTL."""
+    clock = LogClock()
+    clock.observe(0.0, WALL + ahead_ms)
+    clock.forget_voters()
+    clock.keep_voters([1, 2, 3])
+    clock.observe(5_000.0, WALL + ahead_ms + 5_000)
+    clock.hear_vote(2, WALL)
+    clock.lead(last_time_ms=0)
+    assert clock.now_ms() == WALL + begins_ms
+
+
 def test_a_vote_that_waited_during_a_pause_does_not_replace_what_the_node_knows() -> None:
     clock = LogClock()
     clock.observe(1_000.0, WALL)
