@@ -184,8 +184,9 @@ class Retention:
         if snapshot and snapshot >= self._base:
             member.catch_up_index, member.catch_up_bytes = log.index, log.bytes_after(snapshot)
             # A follower whose state is wrong still takes entries, and counts for the quorum.
-            if matched and self._base <= matched < snapshot and not self._refusal(log, matched, UNLIMITED):
-                return matched, ""
+            follows = (member.sent or matched is not None) and self._base <= member.has < snapshot
+            if follows and not self._refusal(log, member.has, UNLIMITED):
+                return member.has, ""
             return snapshot, self._refusal(log, snapshot, UNLIMITED)
         last = matched or known
         if last >= member.catch_up_index:

@@ -140,6 +140,15 @@ def test_a_follower_that_gets_a_snapshot_for_its_wrong_state_keeps_its_place_in_
     assert node.write(0, matched=120) == 10
 
 
+@pytest.mark.parametrize(
+    "matched", [0, None], ids=["it has confirmed nothing to a new leader", "it is silent"]
+)
+def test_such_a_follower_keeps_the_place_that_it_has_reported(matched):
+    node = Node(100)
+    node.retention.transfer_begun(PEER, 110)
+    assert node.write(10, matched=matched) == 10
+
+
 def test_a_receiver_that_hangs_with_open_links_gets_the_limit_of_an_absent_member():
     cluster = Cluster(3, level=3, raft=RaftConfig(keep_entries=0, compact_entries=1))
     leader, (hung, other) = cluster.leader(), cluster.followers()
