@@ -25,8 +25,23 @@ from benchmarks.table import markdown
 from benchmarks.workload import WATCHED, Endpoint
 from tests.integration.clocks import clocks_slower
 from tests.integration.cluster import LOOPBACK, Cluster
+from tests.integration.forked import PLANTED
 
 SLOWER: Final = 25
+
+SLEEPING_WAITS: Final = """
+import threading, time
+
+def wait(self, timeout=None, without_limit=threading.Event.wait):
+    if timeout is None:
+        return without_limit(self)
+    if not self.is_set():
+        time.sleep(timeout)
+    return self.is_set()
+
+threading.Event.wait = wait
+"""
+"""On libfaketime's slow clock, a timed wait for a lock ends at once. Periodic threads would then spin."""
 
 LIMITER: Final = (
     "local n = redis.call('INCR', KEYS[1]) redis.call('PEXPIRE', KEYS[1], 600000) "
@@ -72,7 +87,9 @@ def _figure(dumps: list[Path], requests: int) -> str:
 
 def measure(home: Path, installed: Path | None, only: str) -> dict[str, list[str]]:
     """Return the figures of each row: of all nodes, and of the leader. Callgrind's files stay in `home`."""
-    environment = {"PYTHONHASHSEED": "0", **clocks_slower(SLOWER)}
+    home.mkdir(parents=True)
+    (planted := home / "sitecustomize.py").write_text(SLEEPING_WAITS)
+    environment = {"PYTHONHASHSEED": "0", PLANTED: str(planted), **clocks_slower(SLOWER)}
     environment |= {"PYTHONPATH": str(installed), "PYTHONSAFEPATH": "1"} if installed else {}
     settings = {"node": {"watchdog_s": 0}}
     figures = {}
