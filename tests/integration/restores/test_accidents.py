@@ -208,6 +208,8 @@ def test_a_missing_mount_is_reported_at_each_boot_until_it_is_back_or_given_up(t
     place, disk, below = tmp_path / "saved", tmp_path / "disk", tmp_path / "below"
     with Cluster(tmp_path, nodes=1, settings=archiving(place)).start() as cluster:
         history = save(cluster, place, "a")
+        # The node remembers a backup at its next comparison, and can miss only one that it remembers.
+        eventually(lambda: re.search(r'"backup":"[^"]', memories(cluster)[0].read_text()))
         cluster.stop(1)
         place.rename(disk)
         save(cluster.start(), place, "b")
