@@ -284,7 +284,8 @@ def test_a_node_with_only_a_socket_serves_the_tools_and_grows_once_it_has_a_port
         assert client.set("a", "x") and client.info("everything")["tcp_port"] == 0
         with pytest.raises(redis.ResponseError, match="name a port"):
             client.execute_command("RAFT.NODE", "ADD", 0, second.address)
-    for tool, *rest in (["status"], ["backup", tmp_path / "backup"], ["export", tmp_path / "rdb"]):
+    eventually(lambda: in_process("status", "-s", "s").returncode == 0)  # It serves just before it is ready.
+    for tool, *rest in (["backup", tmp_path / "backup"], ["export", tmp_path / "rdb"]):
         assert in_process(tool, "-s", "s", *rest).returncode == 0
     assert first.start(text, "--port", str(first.port)).ask("PING", None)
     second.start("", "--join", first.address)
