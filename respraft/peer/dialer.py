@@ -193,9 +193,11 @@ class Dialer[M: PeerMessage]:
         self.refusal = link.refusal.text if link.refusal is not None else ""
         if was_up:
             self.ended_by_peer = link.ended_by_peer
-            # The signal that stops this node too may wait in the same turn of the loop.
-            asyncio.get_running_loop().call_soon(self._log_loss, link.reason, outdated)
-            up_s = asyncio.get_running_loop().time() - self.up_at
+            # A signal may have come that stops this node too. The loop needs one turn to read it, and one
+            # to call its handler.
+            loop = asyncio.get_running_loop()
+            loop.call_soon(loop.call_soon, self._log_loss, link.reason, outdated)
+            up_s = loop.time() - self.up_at
             self._dial_after(0.0 if outdated else self._backoff.after_loss(up_s))
             self._receiver.on_link_down(self._peer, by_peer=link.ended_by_peer)
         else:

@@ -36,6 +36,7 @@ import sys
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass
+from itertools import product
 from pathlib import Path
 from types import FrameType
 from typing import Final
@@ -334,10 +335,12 @@ class _Cluster:
             _say("respraft: all nodes have stopped")
 
     def _stop(self, running: Sequence[_Node]) -> None:
-        """Send SIGTERM, and SIGKILL after STOP_SECONDS_MAX."""
-        for node in running:
-            node.process.terminate()
-            node.process.send_signal(signal.SIGCONT)  # A process that was paused handles no other signal.
+        """Send SIGTERM, and SIGKILL after STOP_SECONDS_MAX.
+
+        All are paused until each has its signal. Otherwise the last one might warn that the first is gone.
+        """
+        for number, node in product((signal.SIGSTOP, signal.SIGTERM, signal.SIGCONT), running):
+            node.process.send_signal(number)
         kill_at = time.monotonic() + STOP_SECONDS_MAX
         while any(node.process.poll() is None for node in running) and time.monotonic() < kill_at:
             self._show_logs()

@@ -201,6 +201,27 @@ def test_a_paused_node_is_stopped_too(launch: Launch, port: int, tmp_path: Path)
     assert cluster.end() == 0
 
 
+def test_no_node_ends_before_each_has_its_signal(port, tmp_path, monkeypatch):
+    ended = []
+
+    def send_and_wait(process, number):
+        """On a busy host, the launcher may get no core until its signal has had its effect."""
+        if number == signal.SIGTERM:
+            ended.append(sum(node.process.poll() is not None for node in cluster._nodes))
+        os.kill(process.pid, number)
+        os.waitid(os.P_PID, process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+
+    plan = LaunchPlan(nodes=3, port=port, directory=tmp_path)
+    for node_id in plan.node_ids():
+        plan.home(node_id).mkdir()
+    cluster = launcher._Cluster(plan)
+    cluster.start([tmp_path] * 3, [sys.executable, "-c", "import signal; signal.pause()"])
+    monkeypatch.setattr(subprocess.Popen, "send_signal", send_and_wait)
+    cluster.stop()
+
+    assert ended == [0, 0, 0]
+
+
 def test_a_port_in_use_is_reported_and_nothing_is_started(launch: Launch, port: int, tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", port + 101)):
         cluster = launch(port)

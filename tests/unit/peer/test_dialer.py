@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import random
+import signal
 import socket
 import threading
 import time
@@ -102,6 +103,46 @@ def test_a_connection_that_is_made_too_late_is_replaced() -> None:
         await dialer.close("the test ends", 1.0)
 
     run_with_nodes(whole)
+
+
+@pytest.mark.parametrize(("is_signalled", "level"), [(True, "INFO"), (False, "WARNING")])
+def test_a_loss_is_no_warning_if_the_signal_to_stop_comes_with_it(caplog, is_signalled, level):
+    class Signalled(SendingLink[AnyMessage]):
+        """A signal is delivered on the return from the poll, so that this poll does not report it."""
+
+        def eof_received(self):
+            if is_signalled:
+                signal.raise_signal(signal.SIGUSR1)
+            return super().eof_received()
+
+    async def whole(nodes):
+        network, _ = await nodes.start(2)
+        owner, stopping = Owner(), asyncio.Event()
+        asyncio.get_running_loop().add_signal_handler(signal.SIGUSR1, stopping.set)
+        handshake = Dialing(own=introduction(1), to=2, check=lambda _: None, nonce=bytes(32), secret=SECRET)
+        dialer = Dialer(
+            peer=2,
+            address=("127.0.0.1", network.port),
+            new_link=lambda _: Signalled(
+                handshake=handshake, owner=dialer, config=peer_config(), codec=codec(), traffic=Traffic()
+            ),
+            receiver=owner,
+            limited_log=LimitedLog(asyncio.get_running_loop().time),
+            backoff=Backoff(rng=random.Random(1), pause_ms_max=1000),
+            connect_timeout_ms=60_000,
+            tls=Outgoing(),
+            is_stopping=stopping.is_set,
+        )
+        dialer.dial()
+        await owner.until_event("up", 2)
+        await nodes.stop(2)
+        await owner.until_event("dial refused", 2)
+        await dialer.close("the test ends", 1.0)
+        asyncio.get_running_loop().remove_signal_handler(signal.SIGUSR1)
+
+    caplog.set_level("INFO")
+    run_with_nodes(whole)
+    assert [record.levelname for record in caplog.records if "is down" in record.message] == [level]
 
 
 def test_refused_attempts_are_freed_without_the_garbage_collector() -> None:
