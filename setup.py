@@ -278,6 +278,7 @@ def extensions() -> list[Any]:
 
     # `make lint` checks the types strictly. Here the dependencies may be missing.
     options = ("--config-file=", "--ignore-missing-imports", "--follow-imports=silent")
+    options += (f"--cache-dir={os.devnull}",)  # It would replace the cache of `make lint`.
     layout = ("--namespace-packages", "--explicit-package-bases")
     # One C file for each module. A single file would take three times the processor time, on one core.
     extensions: list[Any] = mypycify(

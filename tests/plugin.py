@@ -22,7 +22,7 @@ from respraft.status.memory import collect_rarely
 from respraft.storage import state_options
 from tests import example_counts
 from tests.integration import forked
-from tests.stages import COMPILED, ONLY_ONCE, PROCESS, WITH_WATCHDOG, left_to_release
+from tests.stages import COMPILED, ON_SOURCES, PROCESS, WITH_WATCHDOG, left_to_release
 
 NEW_SEEDS: Final = "new-seeds"
 """The profile of `make differential`: --hypothesis-seed decides the examples."""
@@ -72,8 +72,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
                 item.add_marker("slow")
         if item.get_closest_marker("release"):
             item.add_marker("slow")
-        has_run = not runs_all and item.nodeid.startswith(ONLY_ONCE) and not item.get_closest_marker("slow")
-        if item.nodeid.startswith(COMPILED) and not has_run and not item.get_closest_marker("interpreted"):
+        spared = not runs_all and item.nodeid.startswith(ON_SOURCES) and not item.get_closest_marker("slow")
+        if item.nodeid.startswith(COMPILED) and not spared and not item.get_closest_marker("interpreted"):
             item.add_marker("compiled")
 
     selected = config.args_source is config.ArgsSource.ARGS or config.option.keyword or config.option.markexpr

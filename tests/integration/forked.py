@@ -194,6 +194,7 @@ def _fill_caches():
     from respraft.cli.node import server
     from respraft.engine.catalog.documentation import published
     from respraft.lua import libraries, sources, state
+    from respraft.worker import launcher
 
     for module in pkgutil.walk_packages(cli.__path__, f"{cli.__name__}."):
         importlib.import_module(module.name)
@@ -208,6 +209,8 @@ def _fill_caches():
     for switches in product((False, True), repeat=len(sources.Sections._fields)):
         state.compiled_files(sources.Sections(*switches))
         libraries.compiled_files(sources.Sections(*switches))
+    files = "\n".join(launcher._program_files())  # A fork copies the page of each module that it looks at.
+    launcher._program_files = files.splitlines
 
 
 class _NoWatchdog:

@@ -6,6 +6,7 @@ import io
 import os
 import re
 import subprocess
+import sys
 import tempfile
 import zipfile
 from functools import cache
@@ -18,6 +19,7 @@ import redis
 from respraft.compat import OLDEST_LIVE_RELEASE
 from tests.integration.cluster import PATIENT, REPOSITORY, SECRET, Cluster
 from tests.integration.eventually import eventually
+from tests.integration.forked import environment_for
 
 FIRST: Final = "e3e9476"
 """The commit of the first release, which has no version of its own."""
@@ -67,6 +69,12 @@ def code_of(commit: str, directory: Path, parts: tuple[str, ...] = ("respraft", 
         if not (home / part).exists():
             (home / part).symlink_to(_unpacked(commit, part))
     return home
+
+
+def python_of(code: Path, *words: object, **options: Any) -> subprocess.CompletedProcess[Any]:
+    """Run Python with the respraft in `code`. Its directory alone would not win against compiled modules."""
+    command = [sys.executable, *map(str, words)]
+    return subprocess.run(command, cwd=code, env=environment_for(code, {}), **options)
 
 
 @cache

@@ -28,7 +28,7 @@ ALL = os.environ.get("ALL_BAD_ENTRIES") == "1"
 EACH_CASE = product(("spin", "abort", "allocate"), ("command", "upkeep"), ("1/3", "2/3", "3/3", "1/1"))
 
 SOME_CASES = [
-    pytest.param("spin", "command", "3/3", marks=pytest.mark.compiled),
+    ("spin", "command", "3/3"),
     ("abort", "command", "2/3"),
     ("allocate", "upkeep", "3/3"),
     ("spin", "upkeep", "1/3"),
@@ -224,7 +224,7 @@ def deaths_by(cluster, *commands):
 @pytest.mark.parametrize(
     ("defect", "nodes", "in_entry", "deaths"),
     [
-        pytest.param("abort", 3, False, 1, marks=pytest.mark.compiled),
+        ("abort", 3, False, 1),
         ("deadlock", 1, True, 1),
         ("allocate", 1, False, 1),
         ("kill", 1, True, 1),

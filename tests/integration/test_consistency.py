@@ -1,7 +1,6 @@
 """What a client may rely on while nothing is broken: no stale read, from any node; order per connection."""
 
 import asyncio
-import time
 from contextlib import AsyncExitStack
 from typing import Final
 
@@ -11,11 +10,7 @@ from redis.asyncio import Redis
 from tests.integration.cluster import Cluster
 from tests.integration.ports import LOOPBACK
 
-ROUNDS: Final = 10_000
-ENOUGH_S: Final = 60.0
-ENOUGH_ROUNDS: Final = 1000
-"""On a machine where all of them take longer than that, so many will do."""
-
+ROUNDS: Final = 3000
 LANES: Final = 10
 """Clients side by side, each with a key of its own; more only queue for the processors."""
 
@@ -23,15 +18,11 @@ LANES: Final = 10
 def test_a_write_on_one_node_is_read_on_the_others_at_once(shared_cluster: Cluster) -> None:
     ports = [node.client_port for node in shared_cluster.nodes.values()]
 
-    end_s = time.monotonic() + ENOUGH_S
-
     async def lane(number: int) -> list[str]:
         stale = []
         async with AsyncExitStack() as stack:
             nodes = [await stack.enter_async_context(Redis(host=LOOPBACK, port=port)) for port in ports]
             for sequence in range(ROUNDS // LANES):
-                if sequence >= ENOUGH_ROUNDS // LANES and time.monotonic() > end_s:
-                    break
                 # The writer rotates, so that each pair of nodes takes part in each direction.
                 writer, one, other = (nodes[(sequence + place) % 3] for place in range(3))
                 key, value = f"lane:{number}", b"%d" % sequence

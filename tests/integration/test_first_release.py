@@ -1,7 +1,6 @@
 """Replaying entries of the first release gives the rows that its own code writes, once they are converted."""
 
 import subprocess
-import sys
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Any, Final
@@ -17,7 +16,7 @@ from respraft.replica.state_machine import CommittedBatch
 from respraft.storage.state_interface import END, KEY_OF_CONVERSION
 from respraft.storage.state_memory import MemoryStateStore
 from tests.fixtures.record import Words, drawn, text
-from tests.integration.releases import FIRST, code_of
+from tests.integration.releases import FIRST, code_of, python_of
 
 NOW_MS: Final = 1_700_000_000_000
 
@@ -78,9 +77,10 @@ def test_a_replay_gives_the_converted_rows_of_the_first_release(name: str, tmp_p
         commands = [encoded(words) for words in batch]
         databases = [9 * (place % 2) for place in range(len(commands))] if index % 5 == 0 else []
         entries.append((index, NOW_MS + 10 * index, commands, databases))
-    old = subprocess.run(
-        [sys.executable, "-c", OLD_MACHINE],
-        cwd=code_of(FIRST, tmp_path),
+    old = python_of(
+        code_of(FIRST, tmp_path),
+        "-c",
+        OLD_MACHINE,
         input=msgspec.msgpack.encode(entries),
         stdout=subprocess.PIPE,
         check=True,

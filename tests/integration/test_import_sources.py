@@ -32,7 +32,8 @@ LIBRARY: Final = "#!lua name=lib\nredis.register_function('one', function() retu
 
 
 @pytest.fixture
-def stack() -> Iterator[contextlib.ExitStack]:
+def stack(tmp_path: Path) -> Iterator[contextlib.ExitStack]:
+    """It closes before the test's directory is removed."""
     with contextlib.ExitStack() as stack:
         yield stack
 

@@ -19,7 +19,7 @@ from tests.integration.cluster import PATIENT, REPOSITORY, Cluster
 from tests.integration.commands import address
 from tests.integration.eventually import eventually
 from tests.integration.ports import LOOPBACK, free_base
-from tests.integration.releases import previous_code
+from tests.integration.releases import previous_code, python_of
 
 ROUTES: Final = ("/", "/status.json", "/login", "/metrics", "/livez", "/readyz", "/servez")
 
@@ -27,7 +27,7 @@ ROUTES: Final = ("/", "/status.json", "/login", "/metrics", "/livez", "/readyz",
 def declared(code: Path) -> set[str]:
     """Return the subcommands, flags, settings, names of the library and alerts of a release."""
     script = (FIXTURES / "interface.py").read_bytes()
-    ended = subprocess.run([sys.executable, "-"], cwd=code, input=script, stdout=subprocess.PIPE, check=True)
+    ended = python_of(code, "-", input=script, stdout=subprocess.PIPE, check=True)
     return {*json.loads(ended.stdout), *re.findall(r"alert: \w+", (code / "conf/alerts.yml").read_text())}
 
 

@@ -4,8 +4,6 @@ import json
 import os
 import re
 import signal
-import subprocess
-import sys
 from collections import Counter
 from contextlib import suppress
 
@@ -19,7 +17,7 @@ from tests.integration.eventually import eventually
 from tests.integration.groups import Sharded
 from tests.integration.manual import Console
 from tests.integration.ports import LOOPBACK, free_ports
-from tests.integration.releases import contents, previous_code
+from tests.integration.releases import contents, previous_code, python_of
 from tests.integration.test_backup import config, fill
 from tests.integration.test_point_in_time import document, run
 from tests.integration.test_resharding import working
@@ -208,8 +206,8 @@ with respraft.Node(Counter(), configuration) as node:
 
 def test_a_node_of_the_library_can_go_back_while_it_holds_the_level(tmp_path):
     def count(code, **options):
-        words = [sys.executable, "-c", COUNTING, json.dumps([peer, str(tmp_path / "data"), options])]
-        ended = subprocess.run(words, cwd=code, capture_output=True, text=True, check=False)
+        arguments = json.dumps([peer, str(tmp_path / "data"), options])
+        ended = python_of(code, "-c", COUNTING, arguments, capture_output=True, text=True)
         return ended.stderr if ended.returncode else int(ended.stdout)
 
     old, peer = previous_code(tmp_path, ("respraft", "examples")), f"{LOOPBACK}:{free_ports(1)[0]}"

@@ -45,7 +45,6 @@ def test_workers_end_with_their_node_and_leave_no_files(make_cluster, number):
     assert not list(cluster.nodes[1].data.glob("worker/*"))
 
 
-@pytest.mark.compiled
 def test_a_command_that_loses_its_worker_or_needs_too_much_memory_changes_nothing(make_cluster):
     cluster = (
         make_cluster(nodes=1, settings={"node": {"memory_bytes": 256 * MIB}}).start().wait_for_features()

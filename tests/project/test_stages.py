@@ -9,7 +9,7 @@ from tests.integration.cluster import REPOSITORY
 
 ENTRIES = {
     *stages.COMPILED,
-    *stages.ONLY_ONCE,
+    *stages.ON_SOURCES,
     *stages.WITH_WATCHDOG,
     *stages.SAMPLED,
     *stages.RELEASE,

@@ -17,7 +17,7 @@ from tests.integration.commands import respraft as command
 from tests.integration.eventually import eventually
 from tests.integration.library.machines import Bank, alone, has_failed
 from tests.integration.ports import LOOPBACK, free_ports
-from tests.integration.releases import COMMITS, code_of
+from tests.integration.releases import COMMITS, code_of, python_of
 
 PRELUDE = """
 import asyncio, os, pathlib, signal, sys, respraft
@@ -43,8 +43,8 @@ os._exit(0)
 
 
 def run(program, directory, ports=None, code=REPOSITORY):
-    words = [sys.executable, "-c", PRELUDE + program, directory, *map(str, ports or free_ports(1))]
-    ended = subprocess.run(words, cwd=code, capture_output=True, text=True, timeout=120)
+    words = ["-c", PRELUDE + program, directory, *(ports or free_ports(1))]
+    ended = python_of(code, *words, capture_output=True, text=True, timeout=120)
     assert ended.returncode == 0, ended.stderr
     return ended.stdout
 

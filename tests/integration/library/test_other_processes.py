@@ -49,7 +49,9 @@ if __name__ == "__main__":
 """
 
 
-def test_a_node_and_a_client_in_processes_of_multiprocessing_keep_their_classes(tmp_path):
+def test_a_node_and_a_client_in_processes_of_multiprocessing_keep_their_classes(tmp_path, monkeypatch):
+    monkeypatch.delenv("PYTHONSAFEPATH", raising=False)  # The programs import from their directory.
+
     def run(*words):
         return subprocess.check_output([sys.executable, *words], cwd=tmp_path, text=True, timeout=200)
 

@@ -50,7 +50,6 @@ def test_without_a_dump_none_is_written(tmp_path):
         assert "[save_without_dump]" in in_process("status", address(node, 1)).stdout
 
 
-@pytest.mark.compiled
 def test_the_usual_script_gets_current_data_also_twice_in_a_second(client, dump):
     for key in (b"b", b"c"):
         client.set(key, 1)

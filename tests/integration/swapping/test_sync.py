@@ -69,7 +69,6 @@ def line_of(replies):
     return next(line for line in replies if line != b"\n")
 
 
-@pytest.mark.compiled
 @pytest.mark.parametrize("server", SERVERS)
 def test_each_client_gets_the_data_and_the_functions(port, tmp_path, server):
     assert cli(port, "--rdb", tmp_path / "all.rdb", beside=server).returncode == 0
