@@ -102,7 +102,7 @@ clean: ## Remove .venv, build, dist and caches, but not data/
 test-all: $(INSTALLED_TEST) ## Run the quick and the slow tests. ARGS="-m slow" leaves out the quick ones
 	$(BIN)/python -m pytest $(PARALLEL) $(ARGS)
 
-test-compiled: $(COMPILED)/.installed $(INSTALLED_TEST) ## Run the tests on the compiled modules. ARGS="-m compiled" selects those of CI
+test-compiled: $(COMPILED)/.installed $(INSTALLED_TEST) ## Run the tests on the compiled modules. ARGS="-m compiled" selects a short set
 	$(RUN_COMPILED) $(BIN)/python -m pytest -o pythonpath= $(PARALLEL) $(ARGS)
 
 test-lowest: $(LOWEST)/.installed ## Test with the lowest allowed versions of packages. ARGS="--quick" runs more

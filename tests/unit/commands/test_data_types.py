@@ -5,7 +5,6 @@ import random
 
 import pytest
 
-from respraft import version
 from respraft.commands.registry import KEYSPACE_COMMANDS, lookup
 from respraft.commands.types.table import TYPES
 from respraft.engine.catalog.definition import defined_in
@@ -55,10 +54,14 @@ class Node:
         return reply
 
 
-@pytest.fixture(params=[*map(type, TYPES.values()), counter_type.CounterType], ids=lambda kind: kind.name)
+ADDED = pytest.param(
+    counter_type.CounterType,
+    marks=pytest.mark.interpreted("only a compiled module can inherit from a compiled class"),
+)
+
+
+@pytest.fixture(params=[*map(type, TYPES.values()), ADDED], ids=lambda kind: kind.name)
 def kind(request, monkeypatch):
-    if request.param.number not in TYPES and version.kind() == "compiled":
-        pytest.skip("only a compiled module can inherit from a compiled class")
     monkeypatch.setitem(TYPES, request.param.number, kind := request.param())
     return kind
 
