@@ -11,6 +11,7 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final
 
+import pytest
 import redis
 
 from tests.fixtures.make import FIXTURES
@@ -72,6 +73,7 @@ def served(code: Path, directory: Path) -> set[str]:
     return found
 
 
+@pytest.mark.interpreted("it reads the signatures of the sources")
 def test_the_flags_settings_library_and_alerts_of_the_release_before_exist(tmp_path: Path) -> None:
     old, present = declared(previous_code(tmp_path)), declared(REPOSITORY)
     assert {"respraft server --node-id VALUE", "respraft.Node.write", "alert: RespraftNoLeader"} <= old
